@@ -17,7 +17,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/storage"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // Config holds the settings of a daemon. The comment of a field names its flag. The environment
@@ -109,7 +109,7 @@ type Config struct {
 
 	// Etcd is an existing cluster to use: --etcd-external and the flags of a client.
 	// Without endpoints the daemon runs an etcd server itself.
-	Etcd etcd.Options
+	Etcd etcdclient.Options
 	// The embedded server: --etcd-listen-client, --etcd-listen-peer,
 	// --etcd-advertise-client, --etcd-name, --etcd-initial-cluster,
 	// --etcd-initial-cluster-state. Empty name means muster-<broker id>. With https URLs

@@ -78,9 +78,9 @@ type Daemon struct {
 	dir       *datadir.Dir
 	listener  net.Listener
 	advertise address
-	listeners listeners    // besides that one
-	server    *etcd.Server // nil with an external etcd
-	client    *etcd.Store  // below store, whose wrappers hide what only etcd can tell
+	listeners listeners         // besides that one
+	server    *etcd.Server      // nil with an external etcd
+	client    *etcdclient.Store // below store, whose wrappers hide what only etcd can tell
 	store     *connectedStore
 	direct    registry.Store // the embedded etcd without a connection, or nil
 	view      *registry.View
@@ -307,6 +307,7 @@ func (d *Daemon) newMarker() *lostlogs.Marker {
 func (d *Daemon) openRegistry(ctx context.Context) error {
 	o := d.cfg.Etcd
 	o.Logger = d.log
+	o.DialTimeout = cmp.Or(o.DialTimeout, etcdclient.BriefDialTimeout)
 	var isLeader func() bool
 	if len(o.Endpoints) == 0 {
 		d.phase.enter(stepEtcd)
@@ -336,7 +337,7 @@ func (d *Daemon) openRegistry(ctx context.Context) error {
 		o = server.Reach(o)
 	}
 	d.phase.enter(stepConnect)
-	store, err := etcd.Open(ctx, o)
+	store, err := etcdclient.Open(ctx, o)
 	// To give up on the embedded member would stop it, and take its vote from a cluster that is slow or lacks a leader.
 	for d.server != nil && (errors.Is(err, registry.ErrSlow) || errors.Is(err, registry.ErrNoLeader)) && ctx.Err() == nil {
 		d.log.Warn("start waits for the embedded etcd", "error", err)
@@ -344,7 +345,7 @@ func (d *Daemon) openRegistry(ctx context.Context) error {
 			d.cfg.Waiting(err)
 		}
 		o.DialTimeout = max(o.DialTimeout, startLimit)
-		store, err = etcd.Open(ctx, o)
+		store, err = etcdclient.Open(ctx, o)
 	}
 	if err != nil {
 		return err
@@ -434,7 +435,7 @@ func (d *Daemon) retryStep(ctx context.Context, step func(context.Context) error
 		switch {
 		case errors.Is(err, etcdclient.ErrNoSpace) || errors.Is(err, etcdclient.ErrCorrupt) || d.awaitsRestore(err):
 			waits = "start waits until the registry accepts writes"
-		case errors.Is(err, etcd.ErrUnknown) && time.Now().Before(deadline):
+		case errors.Is(err, etcdclient.ErrUnknown) && time.Now().Before(deadline):
 			d.log.Warn("start was interrupted, trying again", "error", err)
 		case etcdStoodStill(err) && ctx.Err() == nil:
 			waits = "start waits until etcd answers again"
@@ -461,7 +462,7 @@ func (d *Daemon) retryStep(ctx context.Context, step func(context.Context) error
 
 // etcdStoodStill reports whether etcd has not served a call in time, or not for as long as a new session lasts.
 func etcdStoodStill(err error) bool {
-	causes := []error{etcd.ErrNoQuorum, registry.ErrSlow, registry.ErrSessionExpired, registry.ErrLeaseGone, registry.ErrLeaseNotFound}
+	causes := []error{etcdclient.ErrNoQuorum, registry.ErrSlow, registry.ErrSessionExpired, registry.ErrLeaseGone, registry.ErrLeaseNotFound}
 	return slices.ContainsFunc(causes, func(cause error) bool { return errors.Is(err, cause) })
 }
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 	"github.com/muster-io/muster/registry/registrytest"
 )
 
@@ -31,7 +31,7 @@ func ExampleStart() {
 		ID:      1,
 		DataDir: dir,
 		Listen:  "127.0.0.1:0", // Kafka clients connect to d.Address()
-		Etcd:    etcd.Options{Endpoints: []string{store.Endpoint}},
+		Etcd:    etcdclient.Options{Endpoints: []string{store.Endpoint}},
 	})
 	if err != nil {
 		log.Fatal(err)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // A shortcut is a store that makes calls within the process where that changes nothing but their speed.
@@ -18,7 +19,7 @@ import (
 type shortcut struct {
 	registry.Store                // through client
 	direct         registry.Store // nil if etcd is external, or asks for a user
-	client         *etcd.Store
+	client         *etcdclient.Store
 	server         *etcd.Server
 }
 
@@ -73,7 +74,7 @@ func (s shortcut) writeInCluster(ctx context.Context, t registry.Txn) (registry.
 	})()
 	res, err := s.direct.Txn(connected, t)
 	if err != nil && ctx.Err() == nil && connected.Err() != nil {
-		return res, fmt.Errorf("the daemon has left its own member of etcd: %w", etcd.ErrUnknown)
+		return res, fmt.Errorf("the daemon has left its own member of etcd: %w", etcdclient.ErrUnknown)
 	}
 	return res, err
 }

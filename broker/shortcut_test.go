@@ -15,6 +15,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // hangingStore takes one transaction, and never answers it.
@@ -41,7 +42,7 @@ func startMembers(t *testing.T) []*etcd.Server {
 	var starting sync.WaitGroup
 	for i, o := range options {
 		o.InitialCluster = strings.Join(peers, ",")
-		starting.Go(func() { servers[i], errs[i] = etcd.Start(t.Context(), o, false, etcd.Options{}) })
+		starting.Go(func() { servers[i], errs[i] = etcd.Start(t.Context(), o, false, etcdclient.Options{}) })
 	}
 	starting.Wait()
 	if err := errors.Join(errs...); err != nil {
@@ -59,7 +60,7 @@ func TestShortcutLastsWhileTheConnectionUsesTheOwnMember(t *testing.T) {
 	defer servers[2].Close()
 	ctx, cancel := context.WithTimeout(t.Context(), wait.Patience)
 	defer cancel()
-	client, err := etcd.Open(ctx, own.Reach(etcd.Options{}))
+	client, err := etcdclient.Open(ctx, own.Reach(etcdclient.Options{}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -84,7 +85,7 @@ func TestShortcutLastsWhileTheConnectionUsesTheOwnMember(t *testing.T) {
 		t.Fatalf("no write has skipped the connection: %v", err)
 	}
 	closeOwn()
-	if err := <-hung; !errors.Is(err, etcd.ErrUnknown) {
+	if err := <-hung; !errors.Is(err, etcdclient.ErrUnknown) {
 		t.Fatalf("the write at the member that was left: %v, want an unknown outcome", err)
 	}
 	wait.For(t, func() string { // perhaps after an election

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 	"github.com/muster-io/muster/registry/memory"
 )
 
@@ -32,7 +32,7 @@ func (s *cutOff) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, e
 			return registry.TxnResult{}, err
 		}
 	}
-	return registry.TxnResult{}, etcd.ErrUnknown
+	return registry.TxnResult{}, etcdclient.ErrUnknown
 }
 
 // Members that are started together may change their leader once more: a start that this
@@ -80,7 +80,7 @@ func TestStartOutlastsALostQuorum(t *testing.T) {
 				var back atomic.Pointer[time.Time] // nil until the quorum is lost
 				await := func(ctx context.Context) error {
 					if at := back.Load(); at != nil && !pause.Sleep(ctx, time.Until(*at)) {
-						return errors.Join(etcd.ErrNoQuorum, ctx.Err())
+						return errors.Join(etcdclient.ErrNoQuorum, ctx.Err())
 					}
 					return nil
 				}

@@ -16,7 +16,7 @@ import (
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // zooKeeperWire is what a daemon has with --zookeeper-listen, and zero without it.
@@ -150,7 +150,7 @@ func (d *Daemon) zooKeeperMode() string {
 }
 
 // connectZooKeeper gives the wire the shortest ways to etcd.
-func (d *Daemon) connectZooKeeper(client *etcd.Store) {
+func (d *Daemon) connectZooKeeper(client *etcdclient.Store) {
 	if d.zk.server == nil {
 		return
 	}

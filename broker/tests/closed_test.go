@@ -20,7 +20,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 func TestChangingRightsNeedsTheRightInEveryMode(t *testing.T) {
@@ -114,7 +114,7 @@ func TestLossOfTheRegistryReleasesNoLaxerDaemon(t *testing.T) {
 	cfg := config(t)
 	cfg.Etcd.Endpoints, cfg.ACLs = []string{etcdtest.Start(t, nil)}, "enforce"
 	must(t, daemontest.Start(t, cfg).Close())
-	st, err := etcd.Open(t.Context(), cfg.Etcd)
+	st, err := etcdclient.Open(t.Context(), cfg.Etcd)
 	must(t, err)
 	defer st.Close()
 	cfg.ACLs = "off"

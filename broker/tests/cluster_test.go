@@ -19,7 +19,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // threeDaemons are daemons 1 to 3 on an external etcd.
@@ -32,7 +32,7 @@ type threeDaemons struct {
 
 func startThree(t *testing.T, options ...func(*broker.Config)) *threeDaemons {
 	endpoints := []string{etcdtest.Start(t, nil)}
-	st, err := etcd.Open(t.Context(), etcd.Options{Endpoints: endpoints})
+	st, err := etcdclient.Open(t.Context(), etcdclient.Options{Endpoints: endpoints})
 	must(t, err)
 	t.Cleanup(func() { st.Close() })
 	c := &threeDaemons{t: t, st: st, cfg: map[int32]broker.Config{}, live: map[int32]*broker.Daemon{}}

@@ -22,7 +22,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/restoretest"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // patience is how long a test waits for what should happen soon. It is shorter than
@@ -59,9 +59,9 @@ func startError(t *testing.T, cfg broker.Config) string {
 	return err.Error()
 }
 
-func openStore(t testing.TB, d *broker.Daemon) *etcd.Store {
+func openStore(t testing.TB, d *broker.Daemon) *etcdclient.Store {
 	t.Helper()
-	st, err := etcd.Open(t.Context(), etcd.Options{Endpoints: d.EtcdEndpoints()})
+	st, err := etcdclient.Open(t.Context(), etcdclient.Options{Endpoints: d.EtcdEndpoints()})
 	must(t, err)
 	t.Cleanup(func() { st.Close() })
 	return st
@@ -93,7 +93,7 @@ func TestDaemonServesAndLeaves(t *testing.T) {
 	outer := daemontest.Start(t, config(t)) // its etcd outlives the daemon under test
 	st := openStore(t, outer)
 	cfg := config(t)
-	cfg.ID, cfg.Etcd, cfg.Root = 7, etcd.Options{Endpoints: outer.EtcdEndpoints()}, "/kc/prod"
+	cfg.ID, cfg.Etcd, cfg.Root = 7, etcdclient.Options{Endpoints: outer.EtcdEndpoints()}, "/kc/prod"
 	for run := range 3 {
 		d := daemontest.Start(t, cfg)
 		k := newClient(t, d, kgo.AllowAutoTopicCreation(), kgo.DefaultProduceTopic("orders"), kgo.RecordPartitioner(kgo.ManualPartitioner()))
@@ -213,7 +213,7 @@ func TestProducerIDsAreNeverHandedOutTwice(t *testing.T) {
 	t.Parallel()
 	outer := daemontest.Start(t, config(t))
 	cfg := config(t)
-	cfg.ID, cfg.Etcd = 2, etcd.Options{Endpoints: outer.EtcdEndpoints()}
+	cfg.ID, cfg.Etcd = 2, etcdclient.Options{Endpoints: outer.EtcdEndpoints()}
 	seen := map[int64]bool{}
 	ask := func(d *broker.Daemon) {
 		k := newClient(t, d)
@@ -256,7 +256,7 @@ func TestStartErrors(t *testing.T) {
 		"--broker-id -1":                        taken(func(c *broker.Config) { c.ID = -1 }),
 		"--session-timeout 1s: want 2s to 1m0s": taken(func(c *broker.Config) { c.SessionTimeout = time.Second }),
 		"start the daemon or etcd member at": taken(func(c *broker.Config) {
-			c.Etcd = etcd.Options{Endpoints: []string{"http://" + daemontest.Address(t)}, DialTimeout: time.Second}
+			c.Etcd = etcdclient.Options{Endpoints: []string{"http://" + daemontest.Address(t)}, DialTimeout: time.Second}
 		}),
 	} {
 		if got := startError(t, cfg); !strings.Contains(got, want) {

@@ -16,13 +16,13 @@ import (
 	"github.com/muster-io/muster/internal/testkit/wait"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 func TestNewClusterRefusesTheDefaultRootOfASharedEtcd(t *testing.T) {
 	t.Parallel()
-	external := etcd.Options{Endpoints: []string{etcdtest.Start(t, nil)}}
-	st, err := etcd.Open(t.Context(), external)
+	external := etcdclient.Options{Endpoints: []string{etcdtest.Start(t, nil)}}
+	st, err := etcdclient.Open(t.Context(), external)
 	must(t, err)
 	defer st.Close()
 	const secret = "/registry/secrets/db"
@@ -56,8 +56,8 @@ func TestNewClusterRefusesTheDefaultRootOfASharedEtcd(t *testing.T) {
 
 func TestMustersOwnKeysKeepNoClusterFromStarting(t *testing.T) {
 	t.Parallel()
-	external := etcd.Options{Endpoints: []string{etcdtest.Start(t, nil)}}
-	st, err := etcd.Open(t.Context(), external)
+	external := etcdclient.Options{Endpoints: []string{etcdtest.Start(t, nil)}}
+	st, err := etcdclient.Open(t.Context(), external)
 	must(t, err)
 	defer st.Close()
 	for _, key := range []string{"/consumers/early/since", "/cluster/audit", "/coordination/access/users/alice", "outside-every-root"} {

@@ -27,7 +27,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 func withHTTP(t *testing.T, change ...func(*broker.Config)) broker.Config {
@@ -241,7 +241,7 @@ func TestReadinessWithoutEtcd(t *testing.T) {
 	soak.Only(t, "waits for a real lease")
 	outer := daemontest.Start(t, config(t))
 	d := daemontest.Start(t, withHTTP(t, func(c *broker.Config) {
-		c.ID, c.Etcd, c.SessionTimeout = 2, etcd.Options{Endpoints: outer.EtcdEndpoints()}, 12*time.Second
+		c.ID, c.Etcd, c.SessionTimeout = 2, etcdclient.Options{Endpoints: outer.EtcdEndpoints()}, 12*time.Second
 	}))
 	at := d.HTTPAddress()
 	if _, body := get(t, at, "/metrics", ""); strings.Contains(body, "\netcd_") {
@@ -288,7 +288,7 @@ func TestReadinessWhileStarting(t *testing.T) {
 	defer silent.Close()
 	cfg := withHTTP(t, func(c *broker.Config) {
 		c.HTTP = daemontest.Address(t)
-		c.Etcd = etcd.Options{Endpoints: []string{"http://" + silent.Addr().String()}, DialTimeout: patience}
+		c.Etcd = etcdclient.Options{Endpoints: []string{"http://" + silent.Addr().String()}, DialTimeout: patience}
 	})
 	ctx, cancel := context.WithCancel(t.Context())
 	started := make(chan error, 1)

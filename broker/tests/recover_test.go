@@ -22,7 +22,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // outliver is a consumer and a watcher that run through all restores of a test.
@@ -186,7 +186,7 @@ func TestDaemonOutlivesTheRestoreOfAnExternalEtcd(t *testing.T) {
 	outer := daemontest.Start(t, config(t))
 	st, root := openStore(t, outer), registry.Root("/muster")
 	cfg := config(t)
-	cfg.ID, cfg.Etcd, cfg.Root = 7, etcd.Options{Endpoints: outer.EtcdEndpoints()}, root
+	cfg.ID, cfg.Etcd, cfg.Root = 7, etcdclient.Options{Endpoints: outer.EtcdEndpoints()}, root
 	d := daemontest.Start(t, cfg)
 	produce(t, producer(t, d, kgo.AllowAutoTopicCreation()), "t", 0, "before")
 	var backup strings.Builder

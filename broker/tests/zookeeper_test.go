@@ -25,7 +25,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/wait"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 func listenForZooKeeper(t testing.TB) func(*broker.Config) {
@@ -193,7 +193,7 @@ func TestZooKeeperOnAnExternalEtcd(t *testing.T) {
 	c.want(zk.Sync(), zk.OK)
 	c.want(zk.Exists("/kafka/brokers/ids/1", false), zk.OK)
 	c.want(zk.Exists("/cluster", false), zk.NoNode) // of the first daemon
-	st, err := etcd.Open(ctx, cfg.Etcd)
+	st, err := etcdclient.Open(ctx, cfg.Etcd)
 	must(t, err)
 	defer st.Close()
 	awaitRenewedLease(t, st, c.session.ID, func() { c.do(zk.Ping()) })

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // cable is a TCP connection to etcd that can be cut and mended.
@@ -97,7 +97,7 @@ func TestCase57(t *testing.T) {
 	topic, group := name(t, "t"), name(t, "g")
 	createTopic(t, topic, 4)
 	c, endpoint := newCable(t, shared.daemon.EtcdEndpoints()[0])
-	far, err := etcd.Open(t.Context(), etcd.Options{Endpoints: []string{endpoint}})
+	far, err := etcdclient.Open(t.Context(), etcdclient.Options{Endpoints: []string{endpoint}})
 	must(t, err)
 	t.Cleanup(func() { far.Close() })
 	quiet := func(context.Context, *consumer.Record) error { return nil }

@@ -17,12 +17,12 @@ import (
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
-func ownStore(t *testing.T) *etcd.Store {
+func ownStore(t *testing.T) *etcdclient.Store {
 	t.Helper()
-	st, err := etcd.Open(t.Context(), etcd.Options{Endpoints: shared.daemon.EtcdEndpoints(), DialTimeout: patience})
+	st, err := etcdclient.Open(t.Context(), etcdclient.Options{Endpoints: shared.daemon.EtcdEndpoints(), DialTimeout: patience})
 	must(t, err)
 	t.Cleanup(func() { st.Close() })
 	return st

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // A process with this variable is a consumer until it is killed.
@@ -26,7 +26,7 @@ const (
 
 func victim(endpoint string) {
 	ctx := context.Background()
-	st, err := etcd.Open(ctx, etcd.Options{Endpoints: []string{endpoint}})
+	st, err := etcdclient.Open(ctx, etcdclient.Options{Endpoints: []string{endpoint}})
 	if err == nil {
 		var c *consumer.Consumer
 		c, err = consumer.New(consumer.Config{ID: "victim", Store: st, Group: os.Getenv(victimGroup), SessionTimeout: registry.MaxTTL,

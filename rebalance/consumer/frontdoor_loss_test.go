@@ -20,7 +20,7 @@ import (
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // lossyCluster is a daemon under a root of its own, with the topic t of two partitions.
@@ -33,7 +33,7 @@ type lossyCluster struct {
 
 func newLossyCluster(t *testing.T) *lossyCluster {
 	l := &lossyCluster{t: t, cfg: broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", SessionTimeout: registry.MaxTTL,
-		Root: registry.Root("/" + name(t, "root")), Etcd: etcd.Options{Endpoints: shared.daemon.EtcdEndpoints()}}}
+		Root: registry.Root("/" + name(t, "root")), Etcd: etcdclient.Options{Endpoints: shared.daemon.EtcdEndpoints()}}}
 	l.startDaemon()
 	rec, err := registry.CreateTopic(t.Context(), shared.store, l.cfg.Root, registry.TopicSpec{Name: "t", Partitions: 2, ReplicationFactor: 1}, []int32{1})
 	must(t, err)

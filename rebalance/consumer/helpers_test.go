@@ -22,13 +22,13 @@ import (
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // The tests of this package share one daemon with its etcd: both are real.
 var shared struct {
 	daemon *broker.Daemon
-	store  *etcd.Store
+	store  *etcdclient.Store
 }
 
 var root registry.Root
@@ -42,7 +42,7 @@ func TestMain(m *testing.M) {
 	cfg := broker.Config{ID: 1, OffsetsTopicPartitions: 4, OffsetsCommitTimeout: daemontest.Timeout,
 		SessionTimeout: registry.MaxTTL, GroupInitialRebalanceDelay: -1}
 	err := daemontest.Share(cfg, func(d *broker.Daemon) {
-		store, err := etcd.Open(context.Background(), etcd.Options{Endpoints: d.EtcdEndpoints()})
+		store, err := etcdclient.Open(context.Background(), etcdclient.Options{Endpoints: d.EtcdEndpoints()})
 		if err != nil {
 			panic(err)
 		}

@@ -21,7 +21,7 @@ import (
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // A tap opens a consumer's connections to the brokers, and sees its long fetches.
@@ -260,7 +260,7 @@ func TestNothingWaitsForALongFetchWithKafka(t *testing.T) {
 	}
 	kafka := upstreamtest.Kafka(t, kfake.SeedTopics(2, topics...))
 	daemon := upstreamtest.Start(t, upstreamtest.Config(t, kafka))
-	st, err := etcd.Open(t.Context(), etcd.Options{Endpoints: daemon.EtcdEndpoints(), DialTimeout: patience})
+	st, err := etcdclient.Open(t.Context(), etcdclient.Options{Endpoints: daemon.EtcdEndpoints(), DialTimeout: patience})
 	must(t, err)
 	t.Cleanup(func() { st.Close() })
 	producer := upstreamtest.Client(t, kafka.ListenAddrs(), kgo.RecordPartitioner(kgo.ManualPartitioner()))

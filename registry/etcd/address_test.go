@@ -27,7 +27,7 @@ func (c *luckless) moved(i int) etcd.ServerOptions {
 	return o
 }
 
-func (c *luckless) quorum(st *etcd.Store) (q registry.Quorum) {
+func (c *luckless) quorum(st *etcdclient.Store) (q registry.Quorum) {
 	wait.Until(c.t, "etcd has a leader", func() bool {
 		var err error
 		q, err = st.Quorum(c.ctx)
@@ -40,7 +40,7 @@ func TestMembersFollowTheirAddresses(t *testing.T) {
 	t.Parallel()
 	c := newLuckless(t)
 	st := c.store(0)
-	_, err := etcd.Admit(c.ctx, c.moved(1), true, etcd.Options{})
+	_, err := etcd.Admit(c.ctx, c.moved(1), true, etcdclient.Options{})
 	c.refused(err, "member n1, which still runs at "+c.options[1].ListenPeer)
 
 	c.stop(1)
@@ -76,7 +76,7 @@ func TestClusterGetsTLSNodeByNode(t *testing.T) {
 	ca := certs.New(t, "ca")
 	node := ca.Issue(t, "node", nil)
 	secure := func(urls string) string { return strings.ReplaceAll(urls, "http://", "https://") }
-	var st *etcd.Store
+	var st *etcdclient.Store
 	for i := range c.options {
 		c.stop(i)
 		o := &c.options[i]
@@ -84,7 +84,7 @@ func TestClusterGetsTLSNodeByNode(t *testing.T) {
 		o.CACert, o.Cert, o.Key = ca.Cert, node.Cert, node.Key
 		c.start(i)
 		var err error
-		st, err = etcd.Open(c.ctx, etcd.Options{Endpoints: []string{o.ListenClient}, CACert: o.CACert, Cert: o.Cert, Key: o.Key, DialTimeout: time.Minute})
+		st, err = etcd.OpenAsTool(c.ctx, etcdclient.Options{Endpoints: []string{o.ListenClient}, CACert: o.CACert, Cert: o.Cert, Key: o.Key, DialTimeout: time.Minute})
 		c.must(err)
 		defer st.Close()
 		c.write(st, registry.Put(fmt.Sprint("/step/", i), nil, 0))

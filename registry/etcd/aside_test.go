@@ -17,6 +17,7 @@ import (
 	"github.com/muster-io/muster/internal/base/freeport"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // contents returns the sums of the databases and logs below dir. It follows links.
@@ -191,7 +192,7 @@ func TestRejoinKeepsADatabaseWithoutALog(t *testing.T) {
 	var log bytes.Buffer
 	o := c.options[1]
 	o.Logger = slog.New(slog.NewTextHandler(&log, nil))
-	_, err := etcd.Admit(c.ctx, o, true, etcd.Options{})
+	_, err := etcd.Admit(c.ctx, o, true, etcdclient.Options{})
 	c.must(err)
 	c.start(1)
 	c.wantID(c.store(1), "id")
@@ -210,7 +211,7 @@ func TestAClientFollowsARestoreToAnotherNode(t *testing.T) {
 	st := c.store(0)
 	c.write(st, registry.Put(registry.Root("").ClusterID(), []byte("id"), 0))
 	c.wantID(st, "id")
-	st, err := etcd.Open(c.ctx, etcd.Options{Endpoints: []string{c.servers[0].Endpoint}}) // it learns of both members
+	st, err := etcd.OpenAsTool(c.ctx, etcdclient.Options{Endpoints: []string{c.servers[0].Endpoint}}) // it learns of both members
 	c.must(err)
 	defer st.Close()
 	c.wantID(st, "id")

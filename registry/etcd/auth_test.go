@@ -10,13 +10,14 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // enableAuth makes a server ask for users: root, and alice with her password "alice"
 // who may read and write under /kc/.
 func enableAuth(t *testing.T, endpoint string) {
 	t.Helper()
-	st, err := Open(t.Context(), Options{Endpoints: []string{endpoint}})
+	st, err := OpenAsTool(t.Context(), etcdclient.Options{Endpoints: []string{endpoint}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -44,9 +45,9 @@ func enableAuth(t *testing.T, endpoint string) {
 // race detector each takes seconds.
 const cheapBcrypt = 4
 
-func openAs(t *testing.T, endpoint, user string) *Store {
+func openAs(t *testing.T, endpoint, user string) *etcdclient.Store {
 	t.Helper()
-	st, err := Open(t.Context(), Options{Endpoints: []string{endpoint}, User: user, Password: user})
+	st, err := OpenAsTool(t.Context(), etcdclient.Options{Endpoints: []string{endpoint}, User: user, Password: user})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // Under load there is always a gap. Only its age counts, and it changes the verdict once each way.
@@ -64,7 +65,7 @@ func TestMemberThatCannotApplyIsBehind(t *testing.T) {
 		}
 	}
 	leader, stuck, cut := servers[0], servers[1], servers[2]
-	st, err := Open(ctx, Options{Endpoints: []string{leader.Endpoint}, DialTimeout: longEnough})
+	st, err := OpenAsTool(ctx, etcdclient.Options{Endpoints: []string{leader.Endpoint}, DialTimeout: longEnough})
 	if err != nil {
 		t.Fatal(err)
 	}

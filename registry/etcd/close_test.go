@@ -6,6 +6,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/connectivity"
+
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // stuckWatcher does not close until it is let go.
@@ -23,7 +25,7 @@ func (w *stuckWatcher) Close() error {
 // connection open.
 func TestCloseOfAClientThatIsStuck(t *testing.T) {
 	t.Parallel()
-	st, err := Open(t.Context(), Options{Endpoints: open(t).Client().Endpoints()})
+	st, err := OpenAsTool(t.Context(), etcdclient.Options{Endpoints: open(t).Client().Endpoints()})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // memberVariable makes the test binary a member of a cluster: the options of its
@@ -249,7 +250,7 @@ func (c *cluster) leader() *process {
 		leaders := map[uint64]int{}
 		var found *process
 		for _, m := range c.members {
-			st, err := Open(ctx, Options{Endpoints: []string{m.o.ListenClient}})
+			st, err := OpenAsTool(ctx, etcdclient.Options{Endpoints: []string{m.o.ListenClient}})
 			if err != nil {
 				continue
 			}
@@ -286,7 +287,7 @@ func (c *cluster) other(than *process) *process {
 // went without.
 type traffic struct {
 	t       *testing.T
-	st      *Store
+	st      *etcdclient.Store
 	turns   locked.Buffer // a line for each time that the Store turns to another member
 	term    uint64        // of the leader in the beginning
 	session *registry.Session
@@ -312,7 +313,7 @@ type traffic struct {
 func startTraffic(t *testing.T, endpoint string) *traffic {
 	t.Helper()
 	w := &traffic{t: t, least: time.Hour, acknowledged: map[int64]bool{}}
-	st, err := Open(t.Context(), Options{Endpoints: []string{endpoint}, Logger: slog.New(slog.NewTextHandler(&w.turns, nil))})
+	st, err := OpenAsTool(t.Context(), etcdclient.Options{Endpoints: []string{endpoint}, Logger: slog.New(slog.NewTextHandler(&w.turns, nil))})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -455,7 +456,7 @@ func (w *traffic) writeLast() int64 {
 		if err == nil {
 			return res.Revision
 		}
-		if !errors.Is(err, ErrUnknown) || ctx.Err() != nil {
+		if !errors.Is(err, etcdclient.ErrUnknown) || ctx.Err() != nil {
 			w.t.Fatal(err)
 		}
 		w.mu.Lock()
@@ -575,7 +576,7 @@ func TestLossOfQuorum(t *testing.T) {
 func loseQuorum(t *testing.T, c *cluster, signal syscall.Signal) {
 	t.Helper()
 	own := c.leader()
-	st, err := Open(t.Context(), Options{Endpoints: []string{own.o.ListenClient}})
+	st, err := OpenAsTool(t.Context(), etcdclient.Options{Endpoints: []string{own.o.ListenClient}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -607,12 +608,12 @@ func loseQuorum(t *testing.T, c *cluster, signal syscall.Signal) {
 			began := time.Now()
 			err := call(ctx)
 			t.Logf("%v, %s: after %s: %v", signal, name, time.Since(began).Round(time.Millisecond), err)
-			if !errors.Is(err, ErrNoQuorum) || !errors.Is(err, registry.ErrNoLeader) || time.Since(began) > limit+callLimit/3 {
+			if !errors.Is(err, etcdclient.ErrNoQuorum) || !errors.Is(err, registry.ErrNoLeader) || time.Since(began) > limit+callLimit/3 {
 				t.Errorf("%v, %s: after %s: %v", signal, name, time.Since(began), err)
 			}
 		})
 	}
-	if _, err := Open(t.Context(), Options{Endpoints: []string{own.o.ListenClient}, DialTimeout: 10 * time.Second}); err == nil ||
+	if _, err := OpenAsTool(t.Context(), etcdclient.Options{Endpoints: []string{own.o.ListenClient}, DialTimeout: 10 * time.Second}); err == nil ||
 		!strings.Contains(err.Error(), "most members of its cluster do not") {
 		t.Errorf("%v: open without a quorum: %v", signal, err)
 	}

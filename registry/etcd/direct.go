@@ -12,19 +12,20 @@ import (
 
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // Direct is a Store whose transactions go to the server of this process without a
 // connection between, which takes half the time. Such a call turns to no other member. It
 // has no user, so a server with authentication gets it through the connection.
 type Direct struct {
-	*Store
+	*etcdclient.Store
 	server *Server
 	kv     pb.KVClient
 }
 
 // Direct returns the Store with its transactions made by s.
-func (s *Server) Direct(st *Store) *Direct {
+func (s *Server) Direct(st *etcdclient.Store) *Direct {
 	return &Direct{Store: st, server: s, kv: adapter.KvServerToKvClient(v3rpc.NewQuotaKVServer(s.etcd.Server))}
 }
 
@@ -52,13 +53,13 @@ func (d *Direct) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, e
 			// After a quorum read, this member has answered all that the new leader has kept.
 			_, _ = d.server.readQuorum(term) // after a failure the outcome is unknown too
 			pause.Sleep(term, forwardGrace)
-			cancel(ErrUnknown)
+			cancel(etcdclient.ErrUnknown)
 		case <-term.Done():
 		}
 	}()
 	res, err := d.TxnVia(term, d.kv, t)
 	if err != nil && ctx.Err() == nil && term.Err() != nil {
-		return res, fmt.Errorf("etcd has a new leader: %w", ErrUnknown)
+		return res, fmt.Errorf("etcd has a new leader: %w", etcdclient.ErrUnknown)
 	}
 	return res, err
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/storetest"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // directly is a Direct whose history can be cut.
@@ -23,7 +24,7 @@ func TestContractOfDirect(t *testing.T) {
 }
 
 func openDirect(t *testing.T, s *Server) *Direct {
-	st, err := Open(within(t, longEnough), s.Reach(Options{}))
+	st, err := OpenAsTool(within(t, longEnough), s.Reach(etcdclient.Options{}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -69,7 +70,7 @@ func TestDirectTransactionThatALostLeaderHadFails(t *testing.T) {
 	crash(servers[0])
 	_, err := direct.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Put("/lost", nil, 0)}})
 	// After a stall of the machine, the election may be over before the transaction begins.
-	endedByElection := errors.Is(err, ErrUnknown) && !errors.Is(err, ErrNoQuorum)
+	endedByElection := errors.Is(err, etcdclient.ErrUnknown) && !errors.Is(err, etcdclient.ErrNoQuorum)
 	if err != nil && !endedByElection {
 		t.Errorf("got %v, want an unknown outcome without etcd's timeout", err)
 	}

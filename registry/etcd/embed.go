@@ -27,6 +27,7 @@ import (
 	"github.com/muster-io/muster/internal/base/forksafe"
 	"github.com/muster-io/muster/internal/base/logqueue"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // Server is an etcd server inside this process.
@@ -267,7 +268,7 @@ func (s *Server) awaitReady(ctx context.Context, o ServerOptions) error {
 
 // Reach returns o with this server as its endpoint. The client dials the listener itself, because the
 // name in Endpoint may still lead to an earlier address of this node.
-func (s *Server) Reach(o Options) Options {
+func (s *Server) Reach(o etcdclient.Options) etcdclient.Options {
 	o.Endpoints, o.Addresses = []string{s.Endpoint}, map[string]string{s.Endpoint: s.listens}
 	return o
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/storetest"
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 func put(t *testing.T, st registry.Store, key, value string) int64 {
@@ -106,7 +107,7 @@ func TestServerRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { server.Close() }()
-	st, err := Open(t.Context(), Options{Endpoints: []string{server.Endpoint}})
+	st, err := OpenAsTool(t.Context(), etcdclient.Options{Endpoints: []string{server.Endpoint}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -175,7 +176,7 @@ func TestServerCloses(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		st, err := Open(t.Context(), Options{Endpoints: []string{server.Endpoint}})
+		st, err := OpenAsTool(t.Context(), etcdclient.Options{Endpoints: []string{server.Endpoint}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -275,7 +276,7 @@ func TestViewAfterACompaction(t *testing.T) {
 	server, direct := ownServer(t) // whose history is nobody else's
 	k := newLink(t, server.Endpoint)
 	// Only this endpoint: the client must not learn the way around.
-	far, err := Open(t.Context(), Options{Endpoints: []string{"http://" + k.listener.Addr().String()}})
+	far, err := OpenAsTool(t.Context(), etcdclient.Options{Endpoints: []string{"http://" + k.listener.Addr().String()}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -338,7 +339,7 @@ func (g *gap) Watch(ctx context.Context, prefix string, from int64) <-chan regis
 // for something that does not come, and a new one made just before each write.
 func TestProgressBringsAViewToOneRevision(t *testing.T) {
 	shared := open(t)
-	st, err := Open(t.Context(), Options{Endpoints: shared.Client().Endpoints()}) // a stream of its own
+	st, err := OpenAsTool(t.Context(), etcdclient.Options{Endpoints: shared.Client().Endpoints()}) // a stream of its own
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -435,17 +436,17 @@ func TestWatchesShareAStream(t *testing.T) {
 
 func TestOpenRefuses(t *testing.T) {
 	t.Parallel()
-	if _, err := Open(t.Context(), Options{}); err == nil || !strings.Contains(err.Error(), "--etcd-endpoints") {
+	if _, err := OpenAsTool(t.Context(), etcdclient.Options{}); err == nil || !strings.Contains(err.Error(), "--etcd-endpoints") {
 		t.Errorf("no endpoint: %v", err)
 	}
 	dead := deadEndpoint()
-	_, err := Open(t.Context(), Options{Endpoints: []string{dead}, DialTimeout: 500 * time.Millisecond})
+	_, err := OpenAsTool(t.Context(), etcdclient.Options{Endpoints: []string{dead}, DialTimeout: 500 * time.Millisecond})
 	if err == nil || !strings.Contains(err.Error(), dead) {
 		t.Errorf("nobody there: %v", err)
 	}
 	good := open(t).Client().Endpoints()[0]
 	for _, endpoints := range [][]string{{dead, good}, {silentEndpoint(t), good}} {
-		st, err := Open(t.Context(), Options{Endpoints: endpoints, DialTimeout: 20 * time.Second})
+		st, err := OpenAsTool(t.Context(), etcdclient.Options{Endpoints: endpoints, DialTimeout: 20 * time.Second})
 		if err != nil {
 			t.Errorf("one endpoint of two answers: %v", err)
 			continue
@@ -460,13 +461,13 @@ func TestOpenWaitsForTheSlow(t *testing.T) {
 	t.Parallel()
 	const limit = 16 * time.Second
 	slow := relay.Start(t, relay.Options{To: open(t).Client().Endpoints()[0], Delay: limit * 5 / 8})
-	st, err := Open(t.Context(), Options{Endpoints: []string{slow.Endpoint}, DialTimeout: limit})
+	st, err := OpenAsTool(t.Context(), etcdclient.Options{Endpoints: []string{slow.Endpoint}, DialTimeout: limit})
 	if err != nil {
 		t.Fatal(err)
 	}
 	st.Close()
 	began := time.Now()
-	_, err = Open(t.Context(), Options{Endpoints: []string{deadEndpoint()}, DialTimeout: limit})
+	_, err = OpenAsTool(t.Context(), etcdclient.Options{Endpoints: []string{deadEndpoint()}, DialTimeout: limit})
 	if took := time.Since(began); err == nil || !strings.Contains(err.Error(), "refused") || took > limit*7/8 || took < limit/2 {
 		t.Errorf("after %s: %v", took, err)
 	}

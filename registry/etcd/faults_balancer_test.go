@@ -21,6 +21,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // A balancer returns one address for several.
@@ -109,11 +110,11 @@ func loseMemberBehind(t *testing.T, balance balancer, choose func(*cluster) *pro
 		enableAuth(t, victim.o.ListenClient)
 	}
 	var log locked.Buffer
-	o := Options{Endpoints: []string{balance(t, endpoints)}, User: user, Password: user, Logger: slog.New(slog.NewTextHandler(&log, nil))}
-	var stores []*Store
+	o := etcdclient.Options{Endpoints: []string{balance(t, endpoints)}, User: user, Password: user, Logger: slog.New(slog.NewTextHandler(&log, nil))}
+	var stores []*etcdclient.Store
 	var sessions []*registry.Session
 	for range 2 * len(endpoints) {
-		st, err := Open(t.Context(), o)
+		st, err := OpenAsTool(t.Context(), o)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -135,7 +136,7 @@ func loseMemberBehind(t *testing.T, balance balancer, choose func(*cluster) *pro
 			if ttl > registry.DefaultTTL { // the machine may be busy
 				o.DialTimeout = 2 * ttl
 			}
-			if st, err := Open(t.Context(), o); err != nil {
+			if st, err := OpenAsTool(t.Context(), o); err != nil {
 				t.Errorf("a new Store: %v", err)
 			} else {
 				st.Close()
@@ -178,7 +179,7 @@ func TestALearnerBehindAnAddressIsLeftOrNamed(t *testing.T) {
 	startMembers(t, options[1:])
 
 	wait.For(t, func() string {
-		_, err := Open(t.Context(), Options{Endpoints: []string{learner}, DialTimeout: 2 * time.Second})
+		_, err := OpenAsTool(t.Context(), etcdclient.Options{Endpoints: []string{learner}, DialTimeout: 2 * time.Second})
 		if errors.Is(err, registry.ErrSlow) || !strings.Contains(fmt.Sprint(err), "it is a learner") {
 			return fmt.Sprint("the learner is not named: ", err)
 		}

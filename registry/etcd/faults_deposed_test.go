@@ -24,11 +24,12 @@ import (
 	"github.com/muster-io/muster/internal/testkit/storetest"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // A deposable is a Store at a leader that takes 20 s to notice a cut. It reaches no other member.
 type deposable struct {
-	*Store
+	*etcdclient.Store
 	leader *testMember
 	others []*testMember
 }
@@ -94,7 +95,7 @@ func TestNoOtherRenewalTrustsADeposedLeader(t *testing.T) {
 			if err := successor.Revoke(within(t, longEnough), revoked); err != nil {
 				t.Fatal(err)
 			}
-			granted := longLease(t, successor.(*Store))
+			granted := longLease(t, successor.(*etcdclient.Store))
 			ctx := within(t, longEnough)
 			var asked sync.WaitGroup
 			for name, renew := range ways {
@@ -311,7 +312,7 @@ func TestDeposedLeaderThatCatchesUpByASnapshotConfirmsNoStaleAnswer(t *testing.T
 		t.Fatal(err)
 	}
 	wait.Until(t, "the others have dropped the entries that the leader lacks", func() bool {
-		putAgain(t, successor.(*Store), "/filler", strings.Repeat("x", 512<<10))
+		putAgain(t, successor.(*etcdclient.Store), "/filler", strings.Repeat("x", 512<<10))
 		return !slices.ContainsFunc(d.others, func(m *testMember) bool {
 			log, _, _ := raftInternals(m.Server) // the server has checked that
 			first, _ := log.FirstIndex()

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/storetest"
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // holderVariable makes the test binary a process that holds partitions 0 to 3 of topic
@@ -48,7 +49,7 @@ func report(format string, args ...any) { fmt.Printf("holder: "+format+"\n", arg
 // hold holds until the session is over. Then it does all that a process does that has
 // not understood what happened, and after that what it should do.
 func hold(ctx context.Context, o holderOptions) error {
-	st, err := Open(ctx, Options{Endpoints: []string{o.Endpoint}})
+	st, err := OpenAsTool(ctx, etcdclient.Options{Endpoints: []string{o.Endpoint}})
 	if err != nil {
 		return err
 	}

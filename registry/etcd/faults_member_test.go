@@ -12,6 +12,8 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 	"go.uber.org/zap"
+
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // kindsOfEtcd has memberOptions.External for both kinds.
@@ -34,7 +36,7 @@ func startMember(ctx context.Context, o memberOptions) (*testMember, error) {
 		var s *Server
 		var err error
 		if o.InitialClusterState != "" {
-			s, err = Start(ctx, o.ServerOptions, false, Options{})
+			s, err = Start(ctx, o.ServerOptions, false, etcdclient.Options{})
 		} else {
 			s, err = StartServer(ctx, Unasked(o.ServerOptions))
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // The database is full: what is written is refused with words that say what to do,
@@ -17,7 +18,7 @@ import (
 func TestNoSpace(t *testing.T) {
 	t.Parallel()
 	endpoint := etcdtest.Start(t, func(c *embed.Config) { c.QuotaBackendBytes = 4 << 20 })
-	st, err := Open(t.Context(), Options{Endpoints: []string{endpoint}})
+	st, err := OpenAsTool(t.Context(), etcdclient.Options{Endpoints: []string{endpoint}})
 	if err != nil {
 		t.Fatal(err)
 	}

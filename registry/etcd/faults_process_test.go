@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // newProcess starts an etcd of its own in a process that can be killed or stopped.
@@ -141,7 +142,7 @@ func lost(t *testing.T, s *registry.Session, d time.Duration, want error) time.D
 func TestEtcdKilledAndStarted(t *testing.T) {
 	t.Parallel()
 	server := newProcess(t)
-	st, err := Open(t.Context(), Options{Endpoints: []string{server.o.ListenClient}})
+	st, err := OpenAsTool(t.Context(), etcdclient.Options{Endpoints: []string{server.o.ListenClient}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -210,7 +211,7 @@ func TestEtcdAwayForThreeLeases(t *testing.T) {
 
 func awayForThreeLeases(t *testing.T, signal syscall.Signal) {
 	server := newProcess(t)
-	st, err := Open(t.Context(), Options{Endpoints: []string{server.o.ListenClient}})
+	st, err := OpenAsTool(t.Context(), etcdclient.Options{Endpoints: []string{server.o.ListenClient}})
 	if err != nil {
 		t.Fatal(err)
 	}

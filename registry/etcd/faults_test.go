@@ -22,6 +22,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/storetest"
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // mirror is a View, and a copy that is kept by its events alone.
@@ -190,7 +191,7 @@ func TestCompactionUnderALaggingWatch(t *testing.T) {
 	t.Parallel()
 	server, direct := ownServer(t)
 	k := newLink(t, server.Endpoint)
-	far, err := Open(t.Context(), Options{Endpoints: []string{"http://" + k.listener.Addr().String()}})
+	far, err := OpenAsTool(t.Context(), etcdclient.Options{Endpoints: []string{"http://" + k.listener.Addr().String()}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -302,7 +303,7 @@ func TestThousandSessionsExpire(t *testing.T) {
 	}
 	server, direct := ownServer(t)
 	k := newLink(t, server.Endpoint)
-	far, err := Open(t.Context(), Options{Endpoints: []string{"http://" + k.listener.Addr().String()}})
+	far, err := OpenAsTool(t.Context(), etcdclient.Options{Endpoints: []string{"http://" + k.listener.Addr().String()}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -403,7 +404,7 @@ func TestIPv6(t *testing.T) {
 	if server.Endpoint != o.ListenClient || !strings.HasPrefix(server.Endpoint, "http://[::1]:") {
 		t.Errorf("endpoint %s", server.Endpoint)
 	}
-	st, err := Open(t.Context(), Options{Endpoints: []string{o.ListenClient}})
+	st, err := OpenAsTool(t.Context(), etcdclient.Options{Endpoints: []string{o.ListenClient}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -416,7 +417,7 @@ func TestIPv6(t *testing.T) {
 func TestWrongPassword(t *testing.T) {
 	t.Parallel()
 	endpoint := etcdtest.Start(t, func(c *embed.Config) { c.BcryptCost = 4 }) // etcd's own takes seconds under the race detector
-	admin, err := Open(t.Context(), Options{Endpoints: []string{endpoint}})
+	admin, err := OpenAsTool(t.Context(), etcdclient.Options{Endpoints: []string{endpoint}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -435,10 +436,10 @@ func TestWrongPassword(t *testing.T) {
 		}
 	}
 	admin.Close()
-	for _, o := range []Options{{User: "muster", Password: "wrong"}, {User: "nobody", Password: "secret-m"}, {}} {
+	for _, o := range []etcdclient.Options{{User: "muster", Password: "wrong"}, {User: "nobody", Password: "secret-m"}, {}} {
 		o.Endpoints, o.DialTimeout = []string{endpoint}, longEnough // with half of it for trying again
 		began := time.Now()
-		st, err := Open(t.Context(), o)
+		st, err := OpenAsTool(t.Context(), o)
 		took := time.Since(began)
 		if err == nil {
 			_, err = st.Range(within(t, longEnough), registry.RangeRequest{Key: "/x"})
@@ -450,7 +451,7 @@ func TestWrongPassword(t *testing.T) {
 		}
 		t.Logf("user %q, password %q: after %s: %v", o.User, o.Password, took.Round(time.Millisecond), err)
 	}
-	st, err := Open(t.Context(), Options{Endpoints: []string{endpoint}, User: "muster", Password: "secret-m"})
+	st, err := OpenAsTool(t.Context(), etcdclient.Options{Endpoints: []string{endpoint}, User: "muster", Password: "secret-m"})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -39,6 +39,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // founderOptions returns the options of members that found a cluster only together.
@@ -167,12 +168,12 @@ func checkOneCluster(t *testing.T, members []*process, restored bool) {
 	}
 	for _, p := range members {
 		ctx := within(t, longEnough)
-		st, err := Open(ctx, Options{Endpoints: []string{p.o.ListenClient}, DialTimeout: longEnough})
+		st, err := OpenAsTool(ctx, etcdclient.Options{Endpoints: []string{p.o.ListenClient}, DialTimeout: longEnough})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer st.Close()
-		for err = ErrUnknown; errors.Is(err, ErrUnknown) && ctx.Err() == nil; { // the leader may change once more
+		for err = etcdclient.ErrUnknown; errors.Is(err, etcdclient.ErrUnknown) && ctx.Err() == nil; { // the leader may change once more
 			_, err = st.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Put("/"+p.o.Name, nil, 0)}})
 		}
 		want++
@@ -202,7 +203,7 @@ func apply(t *testing.T, o ServerOptions, known bool) *applicant {
 	t.Cleanup(a.stop)
 	go func() {
 		defer close(a.done)
-		a.o, a.err = Admit(ctx, o, known, Options{})
+		a.o, a.err = Admit(ctx, o, known, etcdclient.Options{})
 	}()
 	return a
 }
@@ -371,7 +372,7 @@ func TestRestoredSnapshotIsNoInterruptedFounding(t *testing.T) {
 	t.Parallel()
 	o := founderOptions(t, 3)[0]
 	writeEmptyLog(t, o, &walpb.Snapshot{Index: new(uint64(3)), Term: new(uint64(1)), ConfState: &raftpb.ConfState{Voters: []uint64{1}}})
-	if _, err := Admit(within(t, longEnough), o, false, Options{}); err != nil {
+	if _, err := Admit(within(t, longEnough), o, false, etcdclient.Options{}); err != nil {
 		t.Fatal(err)
 	}
 	if had, err := hasData(o.Dir); !had {
@@ -560,7 +561,7 @@ func awaitWait(t *testing.T, o ServerOptions, says func() bool) {
 	var err error
 	go func() {
 		defer close(ended)
-		_, err = Start(ctx, o, false, Options{})
+		_, err = Start(ctx, o, false, etcdclient.Options{})
 	}()
 	defer func() { cancel(); <-ended }()
 	wait.Until(t, "the start says what it waits for", func() bool {

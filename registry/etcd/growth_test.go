@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // As many puts as go, to 1,000 keys: the file stops growing once history is dropped as
@@ -33,7 +34,7 @@ func TestTheFileStopsGrowing(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer server.Close()
-	st, err := Open(t.Context(), Options{Endpoints: []string{server.Endpoint}})
+	st, err := OpenAsTool(t.Context(), etcdclient.Options{Endpoints: []string{server.Endpoint}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/scratch"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 func TestHorizonSparesTheLastMinute(t *testing.T) {
@@ -43,7 +44,7 @@ func TestHorizonSparesTheLastMinute(t *testing.T) {
 }
 
 // startWithViewer starts a server with the clients of an owner and of a viewer.
-func startWithViewer(t *testing.T, recent time.Duration) (s *Server, owner, viewer *Store) {
+func startWithViewer(t *testing.T, recent time.Duration) (s *Server, owner, viewer *etcdclient.Store) {
 	ca, viewers := certs.New(t, "ca"), certs.New(t, "viewers")
 	node := ca.Issue(t, "node", nil)
 	o := freePorts(t, scratch.Dir(t))
@@ -54,8 +55,8 @@ func startWithViewer(t *testing.T, recent time.Duration) (s *Server, owner, view
 		t.Fatal(err)
 	}
 	t.Cleanup(s.Close)
-	open := func(own certs.Certificate) *Store {
-		st, err := Open(t.Context(), Options{Endpoints: []string{s.Endpoint}, CACert: ca.Cert, Cert: own.Cert, Key: own.Key, DialTimeout: longEnough})
+	open := func(own certs.Certificate) *etcdclient.Store {
+		st, err := OpenAsTool(t.Context(), etcdclient.Options{Endpoints: []string{s.Endpoint}, CACert: ca.Cert, Cert: own.Cert, Key: own.Key, DialTimeout: longEnough})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -112,7 +113,7 @@ func TestViewersWatchFromFarBackIsCompacted(t *testing.T) {
 	if res := <-viewer.Watch(ctx, "/", 2); !errors.Is(res.Err, registry.ErrCompacted) {
 		t.Errorf("the watch of a Store: %d events, %v", len(res.Events), res.Err)
 	}
-	for from, st := range map[int64]*Store{horizon: viewer, 2: owner} {
+	for from, st := range map[int64]*etcdclient.Store{horizon: viewer, 2: owner} {
 		if res := <-st.Client().Watch(ctx, "/a", clientv3.WithRev(from)); len(res.Events) == 0 || res.Events[0].Kv.ModRevision != from {
 			t.Errorf("from %d: %d events, %v", from, len(res.Events), res.Err())
 		}

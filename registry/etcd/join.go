@@ -23,6 +23,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/registry/etcd/internal/founding"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // joinRetry is the pause between attempts to join, and joinLimit bounds one.
@@ -44,7 +45,7 @@ func ownPeerURL(cfg *embed.Config) string { return cfg.AdvertisePeerUrls[0].Stri
 
 // Start returns a voting member of its cluster, by [Admit], [StartServer] and [Server.Promote]. It begins
 // again if the other members have stopped or changed between the first two.
-func Start(ctx context.Context, o ServerOptions, known bool, client Options) (*Server, error) {
+func Start(ctx context.Context, o ServerOptions, known bool, client etcdclient.Options) (*Server, error) {
 	waits := waitReporter{o: o}
 	for {
 		admitted, err := Admit(ctx, o, known, client)
@@ -100,7 +101,7 @@ func (w *waitReporter) pause(ctx context.Context, reason string, length time.Dur
 // A member without data is refused if the cluster still counts on its data. If the cluster does
 // not list it, it is added as a learner, which cannot cost the quorum. It founds a cluster only together
 // with all other members. Admit waits for them until ctx ends, and answers at the peer port meanwhile.
-func Admit(ctx context.Context, o ServerOptions, known bool, client Options) (ServerOptions, error) {
+func Admit(ctx context.Context, o ServerOptions, known bool, client etcdclient.Options) (ServerOptions, error) {
 	o.admitted = true
 	cfg, err := serverConfig(o)
 	if err != nil {
@@ -206,7 +207,7 @@ func (a *admission) awaitCluster(ctx context.Context, machine *founding.Machine)
 type admission struct {
 	o        ServerOptions
 	cfg      *embed.Config
-	client   Options
+	client   etcdclient.Options
 	founders *membership.RaftCluster // the cluster that these settings found
 	others   []string
 	origin   founding.Origin                 // of the cluster that this node would found
@@ -400,11 +401,12 @@ func (a *admission) readClusterID(ctx context.Context, p peer) (string, error) {
 }
 
 // connect opens a client of a member that has started.
-func (a *admission) connect(ctx context.Context, p peer) (*Store, error) {
+func (a *admission) connect(ctx context.Context, p peer) (*etcdclient.Store, error) {
 	client := a.client
 	client.Endpoints = p.member(p.url).ClientURLs
 	client.FailFast = true
-	return Open(ctx, client)
+	client.DialTimeout = cmp.Or(client.DialTimeout, etcdclient.BriefDialTimeout)
+	return etcdclient.Open(ctx, client)
 }
 
 // refuse explains how to replace a member that has lost its data. The mark says at later starts that

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/storetest"
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // shared is one server for all tests of the package that do not stop it.
@@ -56,7 +57,7 @@ func TestMain(m *testing.M) {
 var sharedDir string
 
 // testStore is the Store with what storetest wants besides.
-type testStore struct{ *Store }
+type testStore struct{ *etcdclient.Store }
 
 func (s *testStore) Compact(revision int64) {
 	if _, err := s.Client().Compact(context.Background(), revision); err != nil {
@@ -71,8 +72,8 @@ func open(t *testing.T) *testStore {
 		if shared.err != nil {
 			return
 		}
-		var st *Store
-		st, shared.err = Open(t.Context(), Options{Endpoints: []string{shared.server.Endpoint}})
+		var st *etcdclient.Store
+		st, shared.err = OpenAsTool(t.Context(), etcdclient.Options{Endpoints: []string{shared.server.Endpoint}})
 		shared.store = &testStore{st}
 	})
 	if shared.err != nil {

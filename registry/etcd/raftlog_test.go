@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // tightLimit gives the raft log 4 MiB.
@@ -46,7 +47,7 @@ func awaitTrimmed(t *testing.T, s *Server, bound int) {
 // putLarge writes n values of 256 KiB.
 func putLarge(t *testing.T, s *Server, n int) {
 	t.Helper()
-	st, err := Open(t.Context(), Options{Endpoints: []string{s.Endpoint}, DialTimeout: longEnough})
+	st, err := OpenAsTool(t.Context(), etcdclient.Options{Endpoints: []string{s.Endpoint}, DialTimeout: longEnough})
 	if err != nil {
 		t.Fatal(err)
 	}

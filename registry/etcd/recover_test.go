@@ -15,6 +15,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // luckless is three members whose disks a test takes away.
@@ -55,7 +56,9 @@ func (c *luckless) must(err error) {
 
 func (c *luckless) start(members ...int) {
 	c.t.Helper()
-	c.startBy(func(o etcd.ServerOptions) (*etcd.Server, error) { return etcd.Start(c.ctx, o, false, etcd.Options{}) }, members...)
+	c.startBy(func(o etcd.ServerOptions) (*etcd.Server, error) {
+		return etcd.Start(c.ctx, o, false, etcdclient.Options{})
+	}, members...)
 }
 
 // startUnasked lets a majority found a cluster, as earlier releases do.
@@ -97,8 +100,8 @@ func (c *luckless) lose(members ...int) {
 	}
 }
 
-func (c *luckless) store(i int) *etcd.Store {
-	st, err := etcd.Open(c.ctx, etcd.Options{Endpoints: []string{c.servers[i].Endpoint}, DialTimeout: time.Minute})
+func (c *luckless) store(i int) *etcdclient.Store {
+	st, err := etcd.OpenAsTool(c.ctx, etcdclient.Options{Endpoints: []string{c.servers[i].Endpoint}, DialTimeout: time.Minute})
 	c.must(err)
 	c.t.Cleanup(func() { st.Close() })
 	return st
@@ -127,7 +130,7 @@ func (c *luckless) refused(err error, want ...string) {
 func (c *luckless) admit(i int, state string) error {
 	o := c.options[i]
 	o.InitialClusterState = state
-	_, err := etcd.Admit(c.ctx, o, false, etcd.Options{})
+	_, err := etcd.Admit(c.ctx, o, false, etcdclient.Options{})
 	return err
 }
 
@@ -159,7 +162,7 @@ func TestRecoverFromALaggingSurvivor(t *testing.T) {
 	// The first has seen the cluster, and founds no other while nobody answers.
 	brief, cancel := context.WithTimeout(c.ctx, 300*time.Millisecond)
 	defer cancel()
-	if _, err := etcd.Admit(brief, c.options[0], false, etcd.Options{}); err == nil {
+	if _, err := etcd.Admit(brief, c.options[0], false, etcdclient.Options{}); err == nil {
 		t.Fatal("an empty member may found a cluster")
 	}
 
@@ -218,7 +221,7 @@ func TestStartWithAnotherMembersSettings(t *testing.T) {
 
 	wrong.Dir = t.TempDir()
 	for err = nil; err == nil || strings.Contains(err.Error(), "is in use"); c.must(c.ctx.Err()) { // a start does not wait for slow answers
-		_, err = etcd.Admit(c.ctx, wrong, false, etcd.Options{})
+		_, err = etcd.Admit(c.ctx, wrong, false, etcdclient.Options{})
 	}
 	c.refused(err, "those of member n0, which runs")
 

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-io/muster/internal/base/forksafe"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // killedInItsWait recovers the first member, and returns its options with a copy of what a kill in the
@@ -47,7 +48,7 @@ func TestInterruptedRecoveryLeavesTheSurvivorAsItWas(t *testing.T) {
 	c.stop(0, 1)
 	before := contents(t, c.options[0].Dir)
 	for _, o := range []etcd.ServerOptions{c.killedInItsWait(etcd.Recovery{}), c.options[0]} {
-		_, err := etcd.Admit(c.ctx, o, true, etcd.Options{})
+		_, err := etcd.Admit(c.ctx, o, true, etcdclient.Options{})
 		c.must(err)
 		if after := contents(t, o.Dir); !slices.Equal(before, after) {
 			t.Errorf("a start finds the files %v, want %v", after, before)
@@ -61,10 +62,10 @@ func TestInterruptedRestoreFoundsNoCluster(t *testing.T) {
 	for _, o := range []etcd.ServerOptions{c.killedInItsWait(backupOf("id", 5)), c.options[0]} {
 		ctx, cancel := context.WithCancel(c.ctx)
 		o.WaitsToJoin = func(string) { cancel() }
-		_, err := etcd.Admit(ctx, o, false, etcd.Options{})
+		_, err := etcd.Admit(ctx, o, false, etcdclient.Options{})
 		c.refused(err, "has not joined", "a recovery of this node was interrupted")
 		o.InitialCluster = ""
-		_, err = etcd.Admit(c.ctx, o, false, etcd.Options{})
+		_, err = etcd.Admit(c.ctx, o, false, etcdclient.Options{})
 		c.refused(err, "run muster recover again", "delete "+filepath.Join(o.Dir, "restoring"))
 	}
 	_, err := etcd.Recover(c.ctx, c.options[0], backupOf("id", 5))

@@ -18,6 +18,7 @@ import (
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/renewals"
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // This member answers a renewal only when a quorum read confirms it. Package renewals has the reasons.
@@ -206,7 +207,7 @@ func (c *confirmedStream) SendMsg(message any) error {
 
 // Renew is st.Renew without the connection, as long as this member leads and has no
 // authentication.
-func (s *Server) Renew(ctx context.Context, st *Store, id registry.LeaseID) error {
+func (s *Server) Renew(ctx context.Context, st *etcdclient.Store, id registry.LeaseID) error {
 	if s.IsLeader() && !s.etcd.Server.AuthStore().IsAuthEnabled() && s.renewAsLeader(ctx, id) {
 		return nil
 	}

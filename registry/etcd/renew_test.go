@@ -15,9 +15,10 @@ import (
 	"github.com/muster-io/muster/internal/testkit/race"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
-func longLease(t *testing.T, st *Store) registry.LeaseID {
+func longLease(t *testing.T, st *etcdclient.Store) registry.LeaseID {
 	t.Helper()
 	lease, err := st.Grant(within(t, longEnough), time.Hour)
 	if err != nil {
@@ -86,7 +87,7 @@ func TestRenewOutlastsTheLeader(t *testing.T) {
 	c := newTestCluster(t)
 	for _, signal := range []syscall.Signal{syscall.SIGKILL, syscall.SIGSTOP} {
 		leader := c.leader()
-		stores := []*Store{openAs(t, leader.o.ListenClient, ""), openAs(t, c.other(leader).o.ListenClient, "")}
+		stores := []*etcdclient.Store{openAs(t, leader.o.ListenClient, ""), openAs(t, c.other(leader).o.ListenClient, "")}
 		id := longLease(t, stores[0])
 		all := func() {
 			var both sync.WaitGroup
@@ -110,7 +111,7 @@ func TestRenewOutlastsTheLeader(t *testing.T) {
 func TestKeepAliveStreamsSayThatTheyAreConfirmed(t *testing.T) {
 	t.Parallel()
 	_, secure, _ := startWithViewer(t, 0)
-	for name, st := range map[string]*Store{"plain": open(t).Store, "TLS": secure} {
+	for name, st := range map[string]*etcdclient.Store{"plain": open(t).Store, "TLS": secure} {
 		stream, err := pb.NewLeaseClient(st.Client().ActiveConnection()).LeaseKeepAlive(within(t, longEnough))
 		if err != nil {
 			t.Fatal(err)

@@ -24,6 +24,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
 	"github.com/muster-io/muster/internal/testkit/locked"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // Every wrong combination of options is one line that names the flag and says what to do.
@@ -272,7 +273,7 @@ func TestServerTLS(t *testing.T) {
 	stop := sync.OnceFunc(server.Close)
 	defer stop()
 	endpoints := []string{server.Endpoint}
-	st, err := Open(t.Context(), Options{Endpoints: endpoints, CACert: o.CACert, Cert: o.Cert, Key: o.Key})
+	st, err := OpenAsTool(t.Context(), etcdclient.Options{Endpoints: endpoints, CACert: o.CACert, Cert: o.Cert, Key: o.Key})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -280,16 +281,16 @@ func TestServerTLS(t *testing.T) {
 	put(t, st, "/tls", "1")
 	otherCA, otherCert, otherKey := certificates(t)
 	for name, c := range map[string]struct {
-		bad  Options
+		bad  etcdclient.Options
 		says string
 	}{
-		"no certificate":            {Options{Endpoints: endpoints, CACert: o.CACert}, "wants a TLS client certificate"},
-		"certificate of others":     {Options{Endpoints: endpoints, CACert: o.CACert, Cert: otherCert, Key: otherKey}, "refuses the TLS client certificate"},
-		"server's not to be proved": {Options{Endpoints: endpoints, CACert: otherCA, Cert: o.Cert, Key: o.Key}, "certificate signed by unknown authority"},
-		"without TLS":               {Options{Endpoints: []string{strings.Replace(server.Endpoint, "https:", "http:", 1)}}, "it needs https://, --etcd-cacert, --etcd-cert and --etcd-key"},
+		"no certificate":            {etcdclient.Options{Endpoints: endpoints, CACert: o.CACert}, "wants a TLS client certificate"},
+		"certificate of others":     {etcdclient.Options{Endpoints: endpoints, CACert: o.CACert, Cert: otherCert, Key: otherKey}, "refuses the TLS client certificate"},
+		"server's not to be proved": {etcdclient.Options{Endpoints: endpoints, CACert: otherCA, Cert: o.Cert, Key: o.Key}, "certificate signed by unknown authority"},
+		"without TLS":               {etcdclient.Options{Endpoints: []string{strings.Replace(server.Endpoint, "https:", "http:", 1)}}, "it needs https://, --etcd-cacert, --etcd-cert and --etcd-key"},
 	} {
 		c.bad.DialTimeout, c.bad.FailFast = 8*time.Second, true
-		st, err := Open(t.Context(), c.bad)
+		st, err := OpenAsTool(t.Context(), c.bad)
 		if err == nil {
 			st.Close()
 			t.Errorf("%s: opened", name)
@@ -300,7 +301,7 @@ func TestServerTLS(t *testing.T) {
 	}
 	// What the server says to that: the client above may have seen only that the
 	// connection ended, when it wrote before it read.
-	for says, c := range map[string]Options{"certificate required": {CACert: o.CACert}, "unknown certificate authority": {CACert: o.CACert, Cert: otherCert, Key: otherKey}} {
+	for says, c := range map[string]etcdclient.Options{"certificate required": {CACert: o.CACert}, "unknown certificate authority": {CACert: o.CACert, Cert: otherCert, Key: otherKey}} {
 		if err := refusal(t, strings.TrimPrefix(server.Endpoint, "https://"), c); err == nil || !strings.Contains(err.Error(), says) {
 			t.Errorf("the server says %v, want %s", err, says)
 		}
@@ -324,7 +325,7 @@ func TestServerTLS(t *testing.T) {
 }
 
 // refusal connects and only reads.
-func refusal(t *testing.T, address string, o Options) error {
+func refusal(t *testing.T, address string, o etcdclient.Options) error {
 	t.Helper()
 	secrets, err := transport.TLSInfo{TrustedCAFile: o.CACert, CertFile: o.Cert, KeyFile: o.Key}.ClientConfig()
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/storetest"
+	"github.com/muster-io/muster/registry/etcdclient"
 	"github.com/muster-io/muster/registry/memory"
 )
 
@@ -23,7 +24,7 @@ func ownServer(t *testing.T) (*Server, *testStore) {
 		t.Fatal(err)
 	}
 	t.Cleanup(server.Close)
-	st, err := Open(t.Context(), Options{Endpoints: []string{server.Endpoint}})
+	st, err := OpenAsTool(t.Context(), etcdclient.Options{Endpoints: []string{server.Endpoint}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -54,9 +54,10 @@ type Options struct {
 	password *password // set by Open if there is a User
 }
 
+// BriefDialTimeout is the longest DialTimeout of a program that is no member of a fleet, such as a daemon or a tool.
+const BriefDialTimeout = 10 * time.Second
+
 const (
-	// briefDialTimeout is the longest DialTimeout of a program that is no member of a fleet.
-	briefDialTimeout = 10 * time.Second
 	// outwaitTimeout replaces a DialTimeout of zero, and any DialTimeout for each attempt of a command that waits for a slow etcd.
 	outwaitTimeout = time.Minute
 	// slowNotice is the time after which such a command says so.
@@ -64,7 +65,7 @@ const (
 )
 
 // inFleet reports whether the options are those of a member that may start among many others.
-func (o *Options) inFleet() bool { return o.DialTimeout > briefDialTimeout }
+func (o *Options) inFleet() bool { return o.DialTimeout > BriefDialTimeout }
 
 // Open connects to an etcd cluster and checks that it is fit to carry a registry. It
 // uses the endpoint that first says it can serve; the

@@ -31,7 +31,7 @@ func (o *Options) first(ctx context.Context, secrets *tls.Config) (*conn, *answe
 
 // awaitFirst is first, without a limit for as long as etcd takes connections. It raises DialTimeout.
 func (o *Options) awaitFirst(ctx context.Context, secrets *tls.Config) (*conn, *answer, error) {
-	limit := cmp.Or(o.DialTimeout, briefDialTimeout)
+	limit := cmp.Or(o.DialTimeout, BriefDialTimeout)
 	o.DialTimeout = outwaitTimeout
 	notice := time.AfterFunc(slowNotice, func() {
 		o.Logger.Warn("etcd does not answer yet; waiting for it", "endpoints", strings.Join(o.Endpoints, ","))

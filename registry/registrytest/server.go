@@ -22,12 +22,13 @@ import (
 
 	"github.com/muster-io/muster/internal/base/freeport"
 	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // Server is an etcd of its own with a Store opened on it, which it embeds: a Server
 // is a registry.Store.
 type Server struct {
-	*etcd.Store
+	*etcdclient.Store
 	// Endpoint is the URL of the server, for further stores and for other tools.
 	Endpoint string
 
@@ -81,7 +82,7 @@ func start(ctx context.Context, dir string) (*Server, error) {
 	}
 	s.Endpoint = s.server.Endpoint
 	var err error
-	if s.Store, err = etcd.Open(ctx, etcd.Options{Endpoints: []string{s.Endpoint}}); err != nil {
+	if s.Store, err = etcdclient.Open(ctx, etcdclient.Options{Endpoints: []string{s.Endpoint}, DialTimeout: etcdclient.BriefDialTimeout}); err != nil {
 		s.StopServer()
 		s.releasePorts()
 		return nil, fmt.Errorf("open the test registry: %w", err)

@@ -16,7 +16,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/wait"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 	"github.com/muster-io/muster/registry/memory"
 	"github.com/muster-io/muster/registry/registrytest"
 )
@@ -31,7 +31,7 @@ func TestTreeIsLoadedAgainFromARestoredEtcd(t *testing.T) {
 		}
 	}
 	way := relay.Start(t, relay.Options{To: original.Endpoint})
-	st, err := etcd.Open(t.Context(), etcd.Options{Endpoints: []string{way.Endpoint}})
+	st, err := etcdclient.Open(t.Context(), etcdclient.Options{Endpoints: []string{way.Endpoint}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/certs"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 func TestAccessFindings(t *testing.T) {
@@ -89,8 +89,8 @@ func TestAccessInAGuardedEtcd(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	login := etcd.Options{Endpoints: []string{g.endpoint}, User: "root", Password: "root"}
-	st, err := etcd.Open(t.Context(), login)
+	login := etcdclient.Options{Endpoints: []string{g.endpoint}, User: "root", Password: "root"}
+	st, err := etcdclient.Open(t.Context(), login)
 	must(st, err)
 	defer st.Close()
 	// Bob loses /coordination/.

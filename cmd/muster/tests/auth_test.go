@@ -26,7 +26,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/wait"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // guarded is an etcd that wants users: alice may read and write under /kc/prod/, bob
@@ -42,7 +42,7 @@ func newGuarded(t *testing.T) *guarded {
 	t.Helper()
 	g := &guarded{t: t, dir: daemontest.Dir(t)}
 	g.endpoint = g.startEtcd(t, filepath.Join(g.dir, "etcd"))
-	st, err := etcd.Open(t.Context(), etcd.Options{Endpoints: []string{g.endpoint}})
+	st, err := etcdclient.Open(t.Context(), etcdclient.Options{Endpoints: []string{g.endpoint}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -285,7 +285,7 @@ func (g *guarded) addDocumentedRole(name string) {
 		}
 	}
 	must(nil, err)
-	root, err := etcd.Open(t.Context(), etcd.Options{Endpoints: []string{g.endpoint}, User: "root", Password: "root"})
+	root, err := etcdclient.Open(t.Context(), etcdclient.Options{Endpoints: []string{g.endpoint}, User: "root", Password: "root"})
 	must(nil, err)
 	defer root.Close()
 	c, ctx := root.Client(), t.Context()
@@ -336,7 +336,7 @@ func TestDaemonAndMemberFollowARotatedPassword(t *testing.T) {
 	produce("record-before\n")
 	consumer := g.start("record-before", g.as("alice", "consume", "--group", "g", "--topic", "orders", "--from-beginning")...)
 
-	root, err := etcd.Open(t.Context(), etcd.Options{Endpoints: []string{g.endpoint}, User: "root", Password: "root"})
+	root, err := etcdclient.Open(t.Context(), etcdclient.Options{Endpoints: []string{g.endpoint}, User: "root", Password: "root"})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -30,7 +30,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // A group whose consumer sets nothing gets each record that the logs still have. Without a loss or a
@@ -72,7 +72,7 @@ type groupLife struct {
 	rand   *rand.Rand
 	cfg    broker.Config
 	broker *broker.Daemon
-	store  *etcd.Store
+	store  *etcdclient.Store
 	log    *locked.Buffer // has the steps, and the lines of the daemon and the consumers
 
 	startedAt int // how long log was at the daemon's last start
@@ -183,7 +183,7 @@ func (w *groupLife) startConsumer() {
 		return
 	}
 	w.step("start the consumer")
-	st, err := etcd.Open(w.Context(), etcd.Options{Endpoints: w.daemon.EtcdEndpoints()})
+	st, err := etcdclient.Open(w.Context(), etcdclient.Options{Endpoints: w.daemon.EtcdEndpoints()})
 	w.must(err)
 	// The long session only lets the test outlast a stall.
 	cfg := consumer.Config{Store: st, Group: "g", Include: lifeTopics, Logger: w.logger("consumer"), SessionTimeout: registry.MaxTTL}

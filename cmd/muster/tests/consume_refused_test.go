@@ -18,7 +18,7 @@ import (
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 	"github.com/muster-io/muster/registry/registrytest"
 )
 
@@ -36,7 +36,7 @@ func TestOneKindOfMembers(t *testing.T) {
 	}
 	st, shop, stale := registrytest.Start(t), registry.Root("").Group("shop"), registry.Root("").Group("stale")
 	cfg := broker.Config{ID: 1, DataDir: t.TempDir(), Listen: daemontest.Address(t), SessionTimeout: registry.MaxTTL,
-		Etcd: etcd.Options{Endpoints: []string{st.Endpoint}}, OffsetsTopicPartitions: 2, GroupInitialRebalanceDelay: -1}
+		Etcd: etcdclient.Options{Endpoints: []string{st.Endpoint}}, OffsetsTopicPartitions: 2, GroupInitialRebalanceDelay: -1}
 	d := daemontest.Start(t, cfg)
 	defer d.Close()
 	cl, err := kgo.NewClient(kgo.SeedBrokers(d.Address()), kgo.ClientID("billing"))

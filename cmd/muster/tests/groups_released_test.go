@@ -27,7 +27,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 const releasedOutput = "testdata/groups-f773cf7.txt"
@@ -165,7 +165,7 @@ func newRecording(t *testing.T) *recording {
 	if !ready.Scan() {
 		t.Fatal("the daemon has not started")
 	}
-	st, err := etcd.Open(t.Context(), etcd.Options{Endpoints: d.EtcdEndpoints()})
+	st, err := etcdclient.Open(t.Context(), etcdclient.Options{Endpoints: d.EtcdEndpoints()})
 	r.must(err)
 	t.Cleanup(func() { st.Close() })
 	r.st, r.lease = st, keptAlive(t, st).Lease()

@@ -23,7 +23,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // live is a daemon with its etcd, both real, shared by the tests that need one;
@@ -48,7 +48,7 @@ func TestMain(m *testing.M) {
 	cfg := broker.Config{ID: 1, SessionTimeout: registry.MaxTTL, OffsetsTopicPartitions: 3,
 		GroupInitialRebalanceDelay: time.Millisecond, OffsetsCommitTimeout: daemontest.Timeout}
 	err := daemontest.Share(cfg, func(d *broker.Daemon) {
-		store, err := etcd.Open(context.Background(), etcd.Options{Endpoints: d.EtcdEndpoints()})
+		store, err := etcdclient.Open(context.Background(), etcdclient.Options{Endpoints: d.EtcdEndpoints()})
 		if err != nil {
 			panic(err)
 		}
@@ -109,10 +109,10 @@ func daemonConfig(t *testing.T) broker.Config {
 }
 
 // startDaemon starts a daemon for one test, and connects to its etcd.
-func startDaemon(t *testing.T, cfg broker.Config) (*broker.Daemon, *etcd.Store) {
+func startDaemon(t *testing.T, cfg broker.Config) (*broker.Daemon, *etcdclient.Store) {
 	t.Helper()
 	d := daemontest.Start(t, cfg)
-	st, err := etcd.Open(t.Context(), etcd.Options{Endpoints: d.EtcdEndpoints()})
+	st, err := etcdclient.Open(t.Context(), etcdclient.Options{Endpoints: d.EtcdEndpoints()})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/app"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 const migrationPage = "testdata/migration.txt"
@@ -29,7 +29,7 @@ type migrationStage struct {
 	t      *testing.T
 	config broker.Config
 	daemon *broker.Daemon
-	st     *etcd.Store
+	st     *etcdclient.Store
 	status int // of the last command
 }
 

@@ -26,7 +26,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 const aclDenials = "muster_acl_denials_total"
@@ -162,7 +162,7 @@ func (g *guarded) keyless() []string {
 		}
 	}
 	ctx := g.t.Context()
-	st, err := etcd.Open(ctx, etcd.Options{Endpoints: []string{g.endpoint}, User: "root", Password: "root"})
+	st, err := etcdclient.Open(ctx, etcdclient.Options{Endpoints: []string{g.endpoint}, User: "root", Password: "root"})
 	must(nil, err)
 	defer st.Close()
 	c, readWrite := st.Client(), clientv3.PermissionType(clientv3.PermReadWrite)
@@ -180,7 +180,7 @@ func TestProcessWithoutTheKey(t *testing.T) {
 	g := newGuarded(t)
 	carol, alice := g.keyless(), g.as("alice", "")[1:]
 	upstreamtest.Start(t, broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", ACLs: "enforce", SessionTimeout: registry.MaxTTL, Root: "/kc/prod",
-		OffsetsTopicPartitions: 1, Etcd: etcd.Options{Endpoints: []string{g.endpoint}, User: "alice", Password: "alice's"}})
+		OffsetsTopicPartitions: 1, Etcd: etcdclient.Options{Endpoints: []string{g.endpoint}, User: "alice", Password: "alice's"}})
 	does := func(user []string, want int, command string, parts ...string) {
 		t.Helper()
 		status, out, stderr := spawn(t, "first\nsecond\n", append(strings.Fields(command), user...)...)

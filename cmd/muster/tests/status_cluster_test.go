@@ -21,7 +21,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // daemonProcess is a daemon with an embedded etcd, in a process of its own.
@@ -114,7 +114,7 @@ func TestSituationsOfACluster(t *testing.T) {
 	f.await("status --settle 1ms", "healthy: 3 daemons up; 2 groups, none unhealthy")
 
 	// A member is added, and never started.
-	st, err := etcd.Open(t.Context(), etcd.Options{Endpoints: []string{nodes[0].etcd}})
+	st, err := etcdclient.Open(t.Context(), etcdclient.Options{Endpoints: []string{nodes[0].etcd}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/topicadmin"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // daemon runs a broker and returns how a tool finds its registry.
@@ -53,7 +53,7 @@ func TestTopicCommands(t *testing.T) {
 			t.Errorf("%s: status %d, stdout %q, stderr %q", c.args, status, stdout, stderr)
 		}
 	}
-	st, err := etcd.Open(t.Context(), etcd.Options{Endpoints: []string{endpoint}})
+	st, err := etcdclient.Open(t.Context(), etcdclient.Options{Endpoints: []string{endpoint}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -26,7 +26,7 @@ import (
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // A payer writes transactions to orders.
@@ -272,7 +272,7 @@ func TestDoctorExaminesTransactions(t *testing.T) {
 	c.awaitFindings()
 
 	// As in a restore, the coordinators lose a transaction that a log has.
-	store, err := etcd.Open(t.Context(), etcd.Options{Endpoints: []string{c.etcd}})
+	store, err := etcdclient.Open(t.Context(), etcdclient.Options{Endpoints: []string{c.etcd}})
 	bank.must(err)
 	t.Cleanup(func() { store.Close() })
 	for _, d := range c.daemons {

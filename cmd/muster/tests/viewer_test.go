@@ -34,7 +34,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // initialized is a node from muster cluster init, on free ports and in a copy of its folder.
@@ -102,8 +102,8 @@ func (n *initialized) addWorker(t testing.TB, name, group, topic string) {
 	mustCall(t, 0, "acls create --operation read --user "+name+" --group "+group+" --topic "+topic+n.admin)
 }
 
-func (n *initialized) open(t testing.TB, who string) *etcd.Store {
-	st, err := etcd.Open(t.Context(), etcd.Options{Profile: filepath.Join(n.dir, who+".profile")})
+func (n *initialized) open(t testing.TB, who string) *etcdclient.Store {
+	st, err := etcdclient.Open(t.Context(), etcdclient.Options{Profile: filepath.Join(n.dir, who+".profile")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -311,7 +311,7 @@ func (n *initialized) askPeerPort(who string) error {
 }
 
 // checkSecretsHidden reads all keys by a range, a transaction and a watch.
-func checkSecretsHidden(t *testing.T, admin *etcd.Store, viewer *clientv3.Client) {
+func checkSecretsHidden(t *testing.T, admin *etcdclient.Store, viewer *clientv3.Client) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	table, err := access.Load(ctx, admin, "")

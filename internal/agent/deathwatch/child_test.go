@@ -19,7 +19,7 @@ import (
 
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // The tests kill real processes: this program, started again with childVariable.
@@ -74,7 +74,7 @@ func (c childConfig) run() error {
 		return err
 	}
 	ctx := context.Background()
-	st, err := etcd.Open(ctx, etcd.Options{Endpoints: []string{c.Endpoint}})
+	st, err := etcdclient.Open(ctx, etcdclient.Options{Endpoints: []string{c.Endpoint}})
 	if err != nil {
 		return err
 	}

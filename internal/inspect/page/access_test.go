@@ -14,7 +14,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/certs"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 func TestPageNamesNoUserOrACL(t *testing.T) {
@@ -22,7 +22,7 @@ func TestPageNamesNoUserOrACL(t *testing.T) {
 	h, node, authority := New(), certs.New(t, "etcd"), certs.New(t, "clients")
 	old := authority.Issue(t, "node", func(c *x509.Certificate) { c.NotBefore = time.Now().AddDate(-1, 0, 0) })
 	d := daemontest.Start(t, broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", SessionTimeout: patience, HTTP: "127.0.0.1:0", Page: h,
-		EtcdListenClient: "https://" + daemontest.Address(t), EtcdListenPeer: "https://" + daemontest.Address(t), Etcd: etcd.Options{CACert: node.Cert, Cert: node.Cert, Key: node.Key},
+		EtcdListenClient: "https://" + daemontest.Address(t), EtcdListenPeer: "https://" + daemontest.Address(t), Etcd: etcdclient.Options{CACert: node.Cert, Cert: node.Cert, Key: node.Key},
 		ACLs: "enforce", Listeners: []string{"m=MTLS://127.0.0.1:0"}, TLSCert: old.Cert, TLSKey: old.Key, TLSCACert: authority.Cert})
 	h.Start(Sources{Observer: d.Observer(), Store: d.Registry(), Dialer: d.Dialer()})
 	t.Cleanup(h.Close)

@@ -32,7 +32,7 @@ import (
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // pace is how often one that only owns says that it works.
@@ -88,7 +88,7 @@ func say(format string, args ...any) {
 
 func (o options) open(ctx context.Context) (registry.Store, func(), *slog.Logger, error) {
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
-	st, err := etcd.Open(ctx, etcd.Options{Endpoints: strings.Split(o.etcd, ","), Logger: log})
+	st, err := etcdclient.Open(ctx, etcdclient.Options{Endpoints: strings.Split(o.etcd, ","), Logger: log})
 	if err != nil {
 		return nil, nil, nil, err
 	}

@@ -21,7 +21,7 @@ import (
 	"github.com/muster-io/muster/internal/daemons"
 	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // Flags are those of a command that prints.
@@ -30,8 +30,8 @@ func Flags(more ...cli.Flag) []cli.Flag {
 }
 
 // EtcdOptions returns the command's login for endpoints, a list with commas.
-func EtcdOptions(c *cli.Command, endpoints string) (etcd.Options, error) {
-	o := etcd.Options{User: c.String("etcd-user"), CACert: c.String("etcd-cacert"), Cert: c.String("etcd-cert"), Key: c.String("etcd-key")}
+func EtcdOptions(c *cli.Command, endpoints string) (etcdclient.Options, error) {
+	o := etcdclient.Options{User: c.String("etcd-user"), CACert: c.String("etcd-cacert"), Cert: c.String("etcd-cert"), Key: c.String("etcd-key")}
 	for _, e := range strings.Split(endpoints, ",") {
 		e = strings.TrimSpace(e)
 		if e != "" {
@@ -51,7 +51,7 @@ func EtcdOptions(c *cli.Command, endpoints string) (etcd.Options, error) {
 // Client is an open registry.
 type Client struct {
 	Dialer kafkaclient.Dialer // reaches the brokers
-	Store  *etcd.Store
+	Store  *etcdclient.Store
 	Root   registry.Root
 	Log    *slog.Logger
 
@@ -59,9 +59,9 @@ type Client struct {
 
 	Repaired bool // the doctor has changed a key
 
-	command     context.Context // ends with the command, and has none of the limits of its calls
-	login       etcd.Options    // names the principal in audit records
-	hidesGroups atomic.Bool     // a daemon has listed only the groups that this process may describe
+	command     context.Context    // ends with the command, and has none of the limits of its calls
+	login       etcdclient.Options // names the principal in audit records
+	hidesGroups atomic.Bool        // a daemon has listed only the groups that this process may describe
 }
 
 // CallLimit bounds one call of a tool to the registry.
@@ -127,8 +127,9 @@ func WithStore(ctx context.Context, c *cli.Command, f func(ctx context.Context, 
 		return err
 	}
 	o.Logger, o.FailFast = log, !runsLong(c)
+	o.DialTimeout = etcdclient.BriefDialTimeout
 	noticeExpiringProfile(c)
-	store, err := etcd.Open(ctx, o)
+	store, err := etcdclient.Open(ctx, o)
 	if err != nil {
 		return explainForward(c, forwards, explainExpiry(c, err))
 	}

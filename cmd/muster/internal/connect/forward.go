@@ -13,7 +13,7 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // ForwardFlag is the flag of a command that works from outside the cluster's network.
@@ -55,7 +55,7 @@ func parseForward(text string) (Forward, error) {
 
 // applyForwards returns the command's forwards, and makes each endpoint lead to the first. The endpoints keep
 // their names, so TLS passes only for an endpoint whose host is in the certificate of the daemon behind the forward.
-func applyForwards(c *cli.Command, o *etcd.Options) (forwards []Forward, _ error) {
+func applyForwards(c *cli.Command, o *etcdclient.Options) (forwards []Forward, _ error) {
 	for _, text := range c.StringSlice("forward") {
 		f, err := parseForward(strings.TrimSpace(text))
 		if err != nil {

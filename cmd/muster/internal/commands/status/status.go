@@ -21,7 +21,7 @@ import (
 	"github.com/muster-io/muster/internal/inspect/doctor"
 	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/internal/inspect/watch"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // shownStatusTroubles is how many troubles muster status prints without -o wide.
@@ -68,7 +68,7 @@ func check(ctx context.Context, c *cli.Command, only []doctor.Code, show showFun
 		opened = true
 		return reportStatus(ctx, c, cl, only, show)
 	})
-	if opened || !errors.Is(err, etcd.ErrNoQuorum) {
+	if opened || !errors.Is(err, etcdclient.ErrNoQuorum) {
 		return err
 	}
 	r := clusterReport{&doctor.Report{Findings: []doctor.Finding{}}, groups.EtcdFails(time.Now(), err), profile.ClusterName(c), nil}
