@@ -28,7 +28,6 @@ import (
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/agent"
 	"github.com/muster-io/muster/internal/base/diskspace"
-	"github.com/muster-io/muster/internal/base/leasecost"
 	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/inspect/follower"
 	"github.com/muster-io/muster/internal/inspect/groups"
@@ -39,12 +38,6 @@ import (
 // connectedStore lets the parts be assembled, and their metrics be served, while the
 // daemon still waits for etcd. openRegistry sets Store before any part uses it.
 type connectedStore struct{ registry.Store }
-
-var _ leasecost.Meter = (*connectedStore)(nil)
-
-func (s *connectedStore) ChecksLeases(ctx context.Context, keys int) bool {
-	return leasecost.Applies(ctx, s.Store, keys)
-}
 
 // assemble creates the daemon's parts, each from those before it. It starts nothing.
 func (d *Daemon) assemble() {

@@ -319,16 +319,16 @@ type estateDaemon struct {
 	toldRevision int64
 }
 
-func (d *estateDaemon) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
+func (d *estateDaemon) Watch(ctx context.Context, prefix string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.toldAt = time.Time{}
-	return d.Store.Watch(ctx, prefix, from)
+	return d.Store.Watch(ctx, prefix, from, hints...)
 }
 
 // RequestProgress drops a request whose answer all watches have just got. Each view asks, and the
 // store answers all, which would be most of the work of a pause.
-func (d *estateDaemon) RequestProgress(ctx context.Context) error {
+func (d *estateDaemon) RequestProgress(ctx context.Context, streams ...registry.WatchStream) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	revision := d.Revision()
@@ -336,7 +336,7 @@ func (d *estateDaemon) RequestProgress(ctx context.Context) error {
 		return nil
 	}
 	d.toldAt, d.toldRevision = time.Now(), revision
-	return d.Store.RequestProgress(ctx)
+	return d.Store.RequestProgress(ctx, streams...)
 }
 
 func (d *estateDaemon) powered(conn net.Conn, err error) (net.Conn, error) {

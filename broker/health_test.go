@@ -172,11 +172,11 @@ type mumbling struct {
 	silent atomic.Bool
 }
 
-func (m *mumbling) RequestProgress(ctx context.Context) error {
+func (m *mumbling) RequestProgress(ctx context.Context, streams ...registry.WatchStream) error {
 	if m.silent.Load() {
 		return nil
 	}
-	return m.Store.RequestProgress(ctx)
+	return m.Store.RequestProgress(ctx, streams...)
 }
 
 func (m *mumbling) Range(ctx context.Context, r registry.RangeRequest) (registry.RangeResult, error) {

@@ -317,8 +317,8 @@ func (b *simBoot) Revoke(ctx context.Context, id registry.LeaseID) error {
 }
 
 // Watch leaves out the keys whose event fails.
-func (b *simBoot) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
-	in, out := b.Store.Watch(ctx, prefix, from), make(chan registry.WatchResponse)
+func (b *simBoot) Watch(ctx context.Context, prefix string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
+	in, out := b.Store.Watch(ctx, prefix, from, hints...), make(chan registry.WatchResponse)
 	b.sim.work.Go(func() {
 		defer close(out)
 		for res := range in {

@@ -99,7 +99,6 @@ func (d *Daemon) assembleZooKeeper() {
 		BrokerID: d.cfg.ID, Store: &d.zk.store, Root: d.cfg.Root, MaxTxnOps: d.cfg.maxTxnOps(), Allow: d.cfg.ZooKeeperAllow,
 		Renew:          func(ctx context.Context, id registry.LeaseID) error { return d.zk.renew(ctx, id) },
 		Lease:          d.registration.Lease,
-		LeaseMeter:     d.store,
 		MaxConnections: func() int { return d.logs.SpareFiles() },
 		MaxTreeBytes:   func() int64 { return d.zk.maxTreeBytes },
 		Access:         d.guard.Authorizer(),

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/muster-io/muster/internal/base/leasecost"
 	"github.com/muster-io/muster/internal/base/safetext"
 )
 
@@ -33,6 +32,8 @@ type Guard struct {
 	// pause. An empty Paused skips the check.
 	Paused         string
 	PausedRevision int64
+	// LeaseKeys is no condition. It says how many keys the lease has already; see [NeedsShortTxns].
+	LeaseKeys int
 }
 
 func (g Guard) conds() []Cond {
@@ -113,12 +114,11 @@ func Claim(ctx context.Context, st Store, lease LeaseID, g Guard, claims []Owner
 			return nil, 0, fmt.Errorf("claim %s: the owner key needs a value", c.Key)
 		}
 	}
-	keys := leasecost.Keys(ctx)
-	checked := leasecost.Applies(ctx, st, keys+len(claims))
+	checked := NeedsShortTxns(ctx, st, g.LeaseKeys+len(claims))
 	for len(claims) > 0 {
 		n := claimable(g, claims)
 		if checked {
-			n = min(n, leasecost.MaxPuts(keys+len(results)))
+			n = min(n, MaxLeasePuts(g.LeaseKeys+len(results)))
 		}
 		part := claims[:n]
 		claims = claims[len(part):]

@@ -3,9 +3,6 @@ package registry
 import (
 	"context"
 	"time"
-
-	"github.com/muster-io/muster/internal/base/leasecost"
-	"github.com/muster-io/muster/internal/base/roundtrip"
 )
 
 // CallKind names a method of Store.
@@ -52,14 +49,10 @@ type measured struct {
 
 func (m *measured) Now() time.Duration { return m.store.Now() }
 
-var _ roundtrip.Meter = (*measured)(nil)
-
-func (m *measured) RoundTrip() time.Duration { return roundtrip.Of(m.store) }
-
-var _ leasecost.Meter = (*measured)(nil)
+func (m *measured) RoundTrip() time.Duration { return m.store.RoundTrip() }
 
 func (m *measured) ChecksLeases(ctx context.Context, keys int) bool {
-	return leasecost.Applies(ctx, m.store, keys)
+	return m.store.ChecksLeases(ctx, keys)
 }
 
 // measure runs one call and reports it.
@@ -87,12 +80,12 @@ func (m *measured) Range(ctx context.Context, r RangeRequest) (RangeResult, erro
 	return measure(m, CallRange, func() (RangeResult, error) { return m.store.Range(ctx, r) })
 }
 
-func (m *measured) Watch(ctx context.Context, prefix string, from int64) <-chan WatchResponse {
-	return m.watch(ctx, m.store.Watch(ctx, prefix, from))
+func (m *measured) Watch(ctx context.Context, prefix string, from int64, hints ...WatchHints) <-chan WatchResponse {
+	return m.watch(ctx, m.store.Watch(ctx, prefix, from, hints...))
 }
 
-func (m *measured) WatchKey(ctx context.Context, key string, from int64) <-chan WatchResponse {
-	return m.watch(ctx, m.store.WatchKey(ctx, key, from))
+func (m *measured) WatchKey(ctx context.Context, key string, from int64, hints ...WatchHints) <-chan WatchResponse {
+	return m.watch(ctx, m.store.WatchKey(ctx, key, from, hints...))
 }
 
 // watch forwards the responses of a watch, and reports the call when the watch ends.
@@ -119,8 +112,8 @@ func (m *measured) watch(ctx context.Context, in <-chan WatchResponse) <-chan Wa
 	return out
 }
 
-func (m *measured) RequestProgress(ctx context.Context) error {
-	return measureError(m, CallProgress, func() error { return m.store.RequestProgress(ctx) })
+func (m *measured) RequestProgress(ctx context.Context, streams ...WatchStream) error {
+	return measureError(m, CallProgress, func() error { return m.store.RequestProgress(ctx, streams...) })
 }
 
 func (m *measured) Grant(ctx context.Context, ttl time.Duration) (Lease, error) {
@@ -131,8 +124,8 @@ func (m *measured) Revoke(ctx context.Context, id LeaseID) error {
 	return measureError(m, CallRevoke, func() error { return m.store.Revoke(ctx, id) })
 }
 
-func (m *measured) KeepAlive(ctx context.Context, id LeaseID) (KeepAliver, error) {
-	return measure(m, CallKeepAlive, func() (KeepAliver, error) { return m.store.KeepAlive(ctx, id) })
+func (m *measured) KeepAlive(ctx context.Context, id LeaseID, hints ...KeepAliveHints) (KeepAliver, error) {
+	return measure(m, CallKeepAlive, func() (KeepAliver, error) { return m.store.KeepAlive(ctx, id, hints...) })
 }
 
 func (m *measured) Remaining(ctx context.Context, id LeaseID) (time.Duration, error) {

@@ -128,9 +128,9 @@ type hasty struct {
 	do   func()
 }
 
-func (h *hasty) WatchKey(ctx context.Context, key string, from int64) <-chan registry.WatchResponse {
+func (h *hasty) WatchKey(ctx context.Context, key string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
 	h.once.Do(h.do)
-	return h.Store.WatchKey(ctx, key, from)
+	return h.Store.WatchKey(ctx, key, from, hints...)
 }
 
 func TestOwnMissesNoDeletionBeforeItsWatch(t *testing.T) {

@@ -288,8 +288,8 @@ type stoppable struct {
 
 func (s *stoppable) Now() time.Duration { return s.Store.Now() + time.Duration(s.jumped.Load()) }
 
-func (s *stoppable) KeepAlive(ctx context.Context, id registry.LeaseID) (registry.KeepAliver, error) {
-	ka, err := s.Store.KeepAlive(ctx, id)
+func (s *stoppable) KeepAlive(ctx context.Context, id registry.LeaseID, hints ...registry.KeepAliveHints) (registry.KeepAliver, error) {
+	ka, err := s.Store.KeepAlive(ctx, id, hints...)
 	return gated{ka, s}, err
 }
 

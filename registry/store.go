@@ -37,7 +37,7 @@ type Store interface {
 	// means that the history before CompactRevision is gone. The caller must keep receiving
 	// until ctx ends. The watches of a View end when their connection breaks, because the
 	// store may come back restored from a backup.
-	Watch(ctx context.Context, prefix string, from int64) <-chan WatchResponse
+	Watch(ctx context.Context, prefix string, from int64, hints ...WatchHints) <-chan WatchResponse
 
 	// WatchKey is like Watch for one key, but does not replay history. If the store has
 	// already reached the revision from, the first response shows the key's current state: a
@@ -47,11 +47,12 @@ type Store interface {
 	// WatchKey uses a separate stream and ignores RequestProgress. A group member watches many
 	// keys, and on a shared stream each new watch would delay the progress reports of all
 	// other watches.
-	WatchKey(ctx context.Context, key string, from int64) <-chan WatchResponse
+	WatchKey(ctx context.Context, key string, from int64, hints ...WatchHints) <-chan WatchResponse
 
-	// RequestProgress asks every Watch of the Store to send a response with Progress set and
-	// the revision that it has reached. The store may ignore the request while a watch lags.
-	RequestProgress(ctx context.Context) error
+	// RequestProgress asks each Watch on the given streams, or without any on all streams, to send a
+	// response with Progress set and the revision that it has reached. The store may ask more watches
+	// than those, and may ignore the request while a watch lags.
+	RequestProgress(ctx context.Context, streams ...WatchStream) error
 
 	// Grant creates a lease. The store may grant a longer time to live than requested.
 	Grant(ctx context.Context, ttl time.Duration) (Lease, error)
@@ -61,7 +62,7 @@ type Store interface {
 	Revoke(ctx context.Context, id LeaseID) error
 
 	// KeepAlive opens a stream on which a lease is renewed. It ends with ctx.
-	KeepAlive(ctx context.Context, id LeaseID) (KeepAliver, error)
+	KeepAlive(ctx context.Context, id LeaseID, hints ...KeepAliveHints) (KeepAliver, error)
 
 	// Remaining returns the time until a lease expires if it is not renewed.
 	Remaining(ctx context.Context, id LeaseID) (time.Duration, error)
@@ -69,6 +70,21 @@ type Store interface {
 	// Now reads the clock for lease deadlines. The clock is monotonic and keeps running while
 	// the computer is suspended.
 	Now() time.Duration
+
+	// RoundTrip returns how long the network takes to carry a request and its answer, or 0 if that is
+	// unknown. It tells a distant store from a busy one.
+	RoundTrip() time.Duration
+
+	// ChecksLeases reports whether a put with a lease makes the store check each key of that lease, as etcd does
+	// for a user without the role root. The caller is about to have so many keys on one lease.
+	ChecksLeases(ctx context.Context, keys int) bool
+}
+
+// KeepAliveHints tell a store how to judge the answers on a keep-alive stream.
+type KeepAliveHints struct {
+	// MayBeExpired says that the lease may have expired. etcd answers for such a lease only when it
+	// has revoked it, so a late answer says nothing about the node.
+	MayBeExpired bool
 }
 
 // KeepAliver renews one lease. Recv answers the calls of Send in order; Send and

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/base/watchstream"
 )
 
 // ViewOptions are the settings of a View.
@@ -85,6 +84,7 @@ func (e ViewEvent) String() string {
 // restore, does it list again and deliver the difference. Create one with [OpenView].
 type View struct {
 	store    Store
+	stream   WatchStream
 	prefixes []string
 	o        ViewOptions
 	cancel   context.CancelFunc
@@ -142,7 +142,7 @@ func OpenView(ctx context.Context, st Store, prefixes []string, o ViewOptions, o
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	v := &View{store: st, prefixes: prefixes, o: o, onChange: onChange, requests: make(chan viewRequest), ended: errViewClosed,
+	v := &View{store: st, stream: RandomViewStream(), prefixes: prefixes, o: o, onChange: onChange, requests: make(chan viewRequest), ended: errViewClosed,
 		urged: make(chan struct{}, 1), awaited: map[chan struct{}]int64{},
 		stopped: make(chan struct{}), changed: make(chan struct{}, 1), trouble: make(chan struct{}, 1), watching: make(chan struct{})}
 	if n := o.Narrow; n != nil {
@@ -155,11 +155,8 @@ func OpenView(ctx context.Context, st Store, prefixes []string, o ViewOptions, o
 	if err := v.repair(ctx, relist); err != nil {
 		return nil, err
 	}
-	run, cancel := context.WithCancel(watchstream.ChooseForView(context.Background()))
+	run, cancel := context.WithCancel(context.Background())
 	v.cancel = cancel
-	if o.Quiet {
-		run = watchstream.Quiet(run)
-	}
 	go v.run(run, v.untilSuspended(run))
 	return v, nil
 }
@@ -283,7 +280,7 @@ func (v *View) CatchUp(ctx context.Context, revision int64) error {
 		case <-reached:
 			return nil
 		case <-lastTry:
-			_ = v.store.RequestProgress(ctx) // ctx is about to end anyway
+			_ = v.store.RequestProgress(ctx, v.stream) // ctx is about to end anyway
 		case <-v.stopped:
 			err = v.ended
 		case <-ctx.Done():

@@ -7,8 +7,6 @@ import (
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/muster-io/muster/internal/base/watchstream"
 )
 
 const (
@@ -127,11 +125,7 @@ func (f *follower) watch(ctx context.Context) <-chan partResponse {
 	f.mu.Unlock()
 	responses := make(chan partResponse)
 	for i, s := range f.spans {
-		hinted := ctx
-		if s.exact {
-			hinted = watchstream.Exact(ctx)
-		}
-		ch := f.store.Watch(hinted, s.key, f.from)
+		ch := f.store.Watch(ctx, s.key, f.from, WatchHints{Stream: f.stream, Exact: s.exact, Quiet: f.o.Quiet})
 		f.work.Go(func() { pass(ctx, i, ch, responses) })
 		f.heardAt, f.silent[i] = append(f.heardAt, time.Duration(f.heard.Load())), true
 	}
@@ -231,7 +225,7 @@ func (f *follower) ask(ctx context.Context) {
 func (f *follower) requestProgress(ctx context.Context) {
 	limited, cancel := context.WithTimeout(ctx, f.o.Stall/4)
 	defer cancel()
-	if err := f.store.RequestProgress(limited); err != nil && ctx.Err() == nil {
+	if err := f.store.RequestProgress(limited, f.stream); err != nil && ctx.Err() == nil {
 		f.o.Logger.Debug("progress request failed", "error", err)
 	}
 }

@@ -78,11 +78,11 @@ type hungWatches struct {
 	until time.Time
 }
 
-func (h hungWatches) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
+func (h hungWatches) Watch(ctx context.Context, prefix string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
 	out := make(chan registry.WatchResponse)
 	go func() {
 		defer close(out)
-		for r := range h.Store.Watch(ctx, prefix, from) {
+		for r := range h.Store.Watch(ctx, prefix, from, hints...) {
 			if time.Now().Before(h.until) {
 				out <- r
 			}

@@ -12,7 +12,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/muster-io/muster/internal/base/watchstream"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
@@ -72,12 +71,12 @@ func (w *wire) Range(ctx context.Context, r registry.RangeRequest) (registry.Ran
 	return res, err
 }
 
-func (w *wire) RequestProgress(ctx context.Context) error {
+func (w *wire) RequestProgress(ctx context.Context, streams ...registry.WatchStream) error {
 	st, _ := w.request()
-	return st.RequestProgress(ctx)
+	return st.RequestProgress(ctx, streams...)
 }
 
-func (w *wire) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
+func (w *wire) Watch(ctx context.Context, prefix string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
 	st, life := w.request()
 	ctx, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(life, cancel)
@@ -89,9 +88,9 @@ func (w *wire) Watch(ctx context.Context, prefix string, from int64) <-chan regi
 	go func() {
 		defer close(queue)
 		defer stop()
-		for r := range st.Watch(ctx, prefix, from) {
+		for r := range st.Watch(ctx, prefix, from, hints...) {
 			for _, e := range r.Events {
-				if e.Key == prefix || !watchstream.IsExact(ctx) {
+				if e.Key == prefix || !registry.JoinWatchHints(hints).Exact {
 					w.sent.note(sentKey(e.Key))
 				}
 			}
@@ -323,9 +322,9 @@ type lateRenewals struct {
 	sent  *atomic.Int64
 }
 
-func (l lateRenewals) KeepAlive(ctx context.Context, id registry.LeaseID) (_ registry.KeepAliver, err error) {
+func (l lateRenewals) KeepAlive(ctx context.Context, id registry.LeaseID, hints ...registry.KeepAliveHints) (_ registry.KeepAliver, err error) {
 	l.ctx = ctx
-	l.KeepAliver, err = l.Store.KeepAlive(ctx, id)
+	l.KeepAliver, err = l.Store.KeepAlive(ctx, id, hints...)
 	return l, err
 }
 

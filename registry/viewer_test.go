@@ -337,13 +337,13 @@ type gap struct {
 	write func()
 }
 
-func (g *gap) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
+func (g *gap) Watch(ctx context.Context, prefix string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
 	if g.write != nil {
 		write := g.write
 		g.write = nil
 		write()
 	}
-	return g.Store.Watch(ctx, prefix, from)
+	return g.Store.Watch(ctx, prefix, from, hints...)
 }
 
 // case 57, second half: created after the list and before the watch; and also
@@ -401,9 +401,9 @@ type deaf struct {
 	prefix string
 }
 
-func (d deaf) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
+func (d deaf) Watch(ctx context.Context, prefix string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
 	if prefix != d.prefix {
-		return d.Store.Watch(ctx, prefix, from)
+		return d.Store.Watch(ctx, prefix, from, hints...)
 	}
 	nothing := make(chan registry.WatchResponse)
 	context.AfterFunc(ctx, func() { close(nothing) })

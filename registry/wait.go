@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/base/watchstream"
 )
 
 // ErrTakenAway means that someone else has deleted or replaced the key of an ownership or
@@ -25,7 +24,7 @@ const (
 func waitFree(ctx context.Context, st Store, seen KV) {
 	watch, cancel := context.WithCancel(ctx)
 	defer cancel()
-	for r := range st.WatchKey(watchstream.WithoutPrevious(watch), seen.Key, seen.ModRevision+1) {
+	for r := range st.WatchKey(watch, seen.Key, seen.ModRevision+1, WatchHints{NoPrevious: true}) {
 		if r.Err != nil {
 			break
 		}
@@ -92,7 +91,7 @@ func watchHeld(ctx context.Context, st Store, key string, created int64, lease L
 func watchOnce(ctx context.Context, st Store, key string, from int64, lost func(KV) error) (int64, error) {
 	watch, cancel := context.WithCancel(ctx)
 	defer cancel()
-	for r := range st.WatchKey(watchstream.WithoutPrevious(watch), key, from) {
+	for r := range st.WatchKey(watch, key, from, WatchHints{NoPrevious: true}) {
 		if r.Err != nil {
 			break
 		}

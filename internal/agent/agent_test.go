@@ -177,10 +177,10 @@ type streamCounter struct {
 	open atomic.Int32
 }
 
-func (s *streamCounter) KeepAlive(ctx context.Context, id registry.LeaseID) (registry.KeepAliver, error) {
+func (s *streamCounter) KeepAlive(ctx context.Context, id registry.LeaseID, hints ...registry.KeepAliveHints) (registry.KeepAliver, error) {
 	s.open.Add(1)
 	context.AfterFunc(ctx, func() { s.open.Add(-1) })
-	return s.Store.KeepAlive(ctx, id)
+	return s.Store.KeepAlive(ctx, id, hints...)
 }
 
 func TestKeyOutlastsItsLeaseAndWaitsForACluster(t *testing.T) {

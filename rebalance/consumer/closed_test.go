@@ -189,7 +189,7 @@ type watchHook struct {
 	after func()
 }
 
-func (s watchHook) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
+func (s watchHook) Watch(ctx context.Context, prefix string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
 	defer s.after()
-	return s.Store.Watch(ctx, prefix, from)
+	return s.Store.Watch(ctx, prefix, from, hints...)
 }

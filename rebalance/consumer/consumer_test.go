@@ -656,7 +656,7 @@ func TestNothingIsLeftBehind(t *testing.T) {
 	goroutines, held := runtime.NumGoroutine(), leases()
 	// One goroutine left behind by each run is more than what others begin meanwhile. The daemon's first
 	// renewal comes with four, and its two clients of Kafka's protocol with five each. Now and then, etcd's client
-	// also keeps an idle watch stream with seven; package watchstream bounds their number.
+	// also keeps an idle watch stream with seven; registry.RandomStream bounds their number.
 	const runs, others = 30, 24
 	for range runs {
 		run()

@@ -46,14 +46,14 @@ func (l *ledger) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, e
 	return l.Store.Txn(ctx, t)
 }
 
-func (l *ledger) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
+func (l *ledger) Watch(ctx context.Context, prefix string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
 	l.note("Watch")
-	return l.Store.Watch(ctx, prefix, from)
+	return l.Store.Watch(ctx, prefix, from, hints...)
 }
 
-func (l *ledger) WatchKey(ctx context.Context, key string, from int64) <-chan registry.WatchResponse {
+func (l *ledger) WatchKey(ctx context.Context, key string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
 	l.note("WatchKey")
-	return l.Store.WatchKey(ctx, key, from)
+	return l.Store.WatchKey(ctx, key, from, hints...)
 }
 
 func (l *ledger) dial(ctx context.Context, address string) (net.Conn, error) {

@@ -32,12 +32,12 @@ func (s *gatedStore) Grant(ctx context.Context, ttl time.Duration) (registry.Lea
 	return s.Store.Grant(ctx, ttl)
 }
 
-func (s *gatedStore) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
+func (s *gatedStore) Watch(ctx context.Context, prefix string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
 	if strings.HasPrefix(prefix, registry.Root("").Group("g").Resets()) {
 		s.watches.Add(1)
 		context.AfterFunc(ctx, func() { s.watches.Add(-1) })
 	}
-	return s.Store.Watch(ctx, prefix, from)
+	return s.Store.Watch(ctx, prefix, from, hints...)
 }
 
 func TestConsumerAsksNothingWithoutASession(t *testing.T) {

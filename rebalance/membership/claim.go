@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-io/muster/internal/base/leasecost"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/internal/registration"
 	"github.com/muster-io/muster/registry"
@@ -37,7 +36,7 @@ func (m *Membership) claim(s *registry.Session, a rebalance.Claim, owned int, no
 		claims[i] = registry.OwnerClaim{Key: m.group.Owner(w.Partition), Value: []byte(rebalance.ThreadID(m.cfg.ID, w.Stream)),
 			Topic: m.cfg.Root.Topic(w.Partition.Topic), Incarnation: a.Incarnations[w.Partition.Topic]}
 	}
-	guard := registry.Guard{Registration: a.Registration, IDs: m.group.IDs(), Snapshot: a.Snapshot}
+	guard := registry.Guard{Registration: a.Registration, IDs: m.group.IDs(), Snapshot: a.Snapshot, LeaseKeys: owned}
 	guard.Paused, guard.PausedRevision = m.group.Paused(), a.Paused
 	if a.Target != 0 {
 		// The target record defines the share, even if other members have registered since.
@@ -48,7 +47,7 @@ func (m *Membership) claim(s *registry.Session, a rebalance.Claim, owned int, no
 	if a.Confirm {
 		guard.IDs = ""
 	}
-	results, revision, err := m.claimPermitted(leasecost.WithKeys(ctx, owned), s, guard, claims, note)
+	results, revision, err := m.claimPermitted(ctx, s, guard, claims, note)
 	confirm := a.Confirm && slices.ContainsFunc(results, func(r registry.ClaimResult) bool { return r.Holder == nil && !isDenied(r) })
 	if confirm {
 		// The view sees a registration whoever has written it, which no cheap condition does.
@@ -105,12 +104,13 @@ func (m *Membership) claimPermitted(ctx context.Context, s *registry.Session, gu
 		return results, revision, err
 	}
 	m.log.Warn("claim denied; the member reads its other topics, and tries again", "error", err)
-	for len(results) < len(claims) {
+	for owned := guard.LeaseKeys; len(results) < len(claims); {
 		part := claims[len(results):]
 		if end := slices.IndexFunc(part, func(c registry.OwnerClaim) bool { return c.Topic != part[0].Topic }); end > 0 {
 			part = part[:end]
 		}
-		decided, at, err := registry.Claim(leasecost.WithKeys(ctx, leasecost.Keys(ctx)+len(results)), m.store, s.Lease(), guard, part, note)
+		guard.LeaseKeys = owned + len(results)
+		decided, at, err := registry.Claim(ctx, m.store, s.Lease(), guard, part, note)
 		results, revision = append(results, decided...), max(revision, at)
 		if err != nil && !errors.Is(err, registry.ErrPermission) {
 			return results, revision, err

@@ -46,7 +46,7 @@ func (s *limitedStore) Range(ctx context.Context, r registry.RangeRequest) (regi
 	return s.Store.Range(ctx, r)
 }
 
-func (s *limitedStore) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
+func (s *limitedStore) Watch(ctx context.Context, prefix string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
 	if s.revoked.Err() != nil {
 		refused := make(chan registry.WatchResponse, 1)
 		refused <- registry.WatchResponse{Err: registry.ErrPermission}
@@ -55,7 +55,7 @@ func (s *limitedStore) Watch(ctx context.Context, prefix string, from int64) <-c
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	context.AfterFunc(s.revoked, cancel)
-	return s.Store.Watch(ctx, prefix, from)
+	return s.Store.Watch(ctx, prefix, from, hints...)
 }
 
 func TestMemberWithLimitedRights(t *testing.T) {

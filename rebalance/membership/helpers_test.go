@@ -300,19 +300,19 @@ func (c *cable) Revoke(ctx context.Context, id registry.LeaseID) error {
 	return c.Store.Revoke(ctx, id)
 }
 
-func (c *cable) KeepAlive(ctx context.Context, id registry.LeaseID) (registry.KeepAliver, error) {
-	ka, err := c.Store.KeepAlive(ctx, id)
+func (c *cable) KeepAlive(ctx context.Context, id registry.LeaseID, hints ...registry.KeepAliveHints) (registry.KeepAliver, error) {
+	ka, err := c.Store.KeepAlive(ctx, id, hints...)
 	if err != nil {
 		return nil, err
 	}
 	return &cutKeepAlive{c, ctx, ka}, nil
 }
 
-func (c *cable) WatchKey(ctx context.Context, key string, from int64) <-chan registry.WatchResponse {
+func (c *cable) WatchKey(ctx context.Context, key string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
 	if c.between != nil {
 		c.between(key)
 	}
-	return c.Store.WatchKey(ctx, key, from)
+	return c.Store.WatchKey(ctx, key, from, hints...)
 }
 
 type cutKeepAlive struct {

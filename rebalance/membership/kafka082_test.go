@@ -48,14 +48,14 @@ func (r *refusing) Range(ctx context.Context, q registry.RangeRequest) (registry
 	return r.Store.Range(ctx, q)
 }
 
-func (r *refusing) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
+func (r *refusing) Watch(ctx context.Context, prefix string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
 	r.calls.Add(1)
-	return r.Store.Watch(ctx, prefix, from)
+	return r.Store.Watch(ctx, prefix, from, hints...)
 }
 
-func (r *refusing) WatchKey(ctx context.Context, key string, from int64) <-chan registry.WatchResponse {
+func (r *refusing) WatchKey(ctx context.Context, key string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
 	r.calls.Add(1)
-	return r.Store.WatchKey(ctx, key, from)
+	return r.Store.WatchKey(ctx, key, from, hints...)
 }
 
 // Of 20 members none asks the registry for anything when others come and go that take

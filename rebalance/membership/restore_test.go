@@ -65,8 +65,12 @@ func (r *replaceable) Range(ctx context.Context, q registry.RangeRequest) (regis
 	return r.present().Range(ctx, q)
 }
 
-func (r *replaceable) RequestProgress(ctx context.Context) error {
-	return r.present().RequestProgress(ctx)
+func (r *replaceable) RoundTrip() time.Duration { return 0 }
+
+func (r *replaceable) ChecksLeases(context.Context, int) bool { return false }
+
+func (r *replaceable) RequestProgress(ctx context.Context, streams ...registry.WatchStream) error {
+	return r.present().RequestProgress(ctx, streams...)
 }
 
 func (r *replaceable) Grant(ctx context.Context, ttl time.Duration) (registry.Lease, error) {
@@ -81,23 +85,23 @@ func (r *replaceable) Remaining(ctx context.Context, id registry.LeaseID) (time.
 	return r.present().Remaining(ctx, id)
 }
 
-func (r *replaceable) KeepAlive(ctx context.Context, id registry.LeaseID) (registry.KeepAliver, error) {
+func (r *replaceable) KeepAlive(ctx context.Context, id registry.LeaseID, hints ...registry.KeepAliveHints) (registry.KeepAliver, error) {
 	st, ctx := r.bound(ctx)
-	return st.KeepAlive(ctx, id)
+	return st.KeepAlive(ctx, id, hints...)
 }
 
-func (r *replaceable) WatchKey(ctx context.Context, key string, from int64) <-chan registry.WatchResponse {
+func (r *replaceable) WatchKey(ctx context.Context, key string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
 	st, ctx := r.bound(ctx)
-	return st.WatchKey(ctx, key, from)
+	return st.WatchKey(ctx, key, from, hints...)
 }
 
-func (r *replaceable) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
+func (r *replaceable) Watch(ctx context.Context, prefix string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
 	out := make(chan registry.WatchResponse)
 	go func() {
 		defer close(out)
 		for ctx.Err() == nil {
 			st, life := r.bound(ctx)
-			for res := range st.Watch(life, prefix, from) {
+			for res := range st.Watch(life, prefix, from, hints...) {
 				from = max(from, res.Revision+1)
 				select {
 				case out <- res:

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/base/watchstream"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -72,7 +71,7 @@ func (m *Membership) watchTopic(topic string, lease registry.LeaseID, list []*ow
 		byKey[m.group.Owner(w.partition)] = w
 		after = min(after, w.after)
 	}
-	for r := range m.store.Watch(watchstream.Quiet(watchstream.WithoutPrevious(ctx)), m.group.TopicOwners(topic), after+1) {
+	for r := range m.store.Watch(ctx, m.group.TopicOwners(topic), after+1, registry.WatchHints{NoPrevious: true, Quiet: true}) {
 		for _, e := range r.Events {
 			if w := byKey[e.Key]; w != nil && e.ModRevision > w.after {
 				w.after = e.ModRevision
@@ -116,7 +115,7 @@ func (m *Membership) watchKey(w *ownerWatch) {
 // followOwner reports changes until the watch ends, and returns the revision up
 // to which they were reported.
 func (m *Membership) followOwner(ctx context.Context, p registry.Partition, key string, after int64) int64 {
-	for r := range m.store.WatchKey(watchstream.WithoutPrevious(ctx), key, after+1) {
+	for r := range m.store.WatchKey(ctx, key, after+1, registry.WatchHints{NoPrevious: true}) {
 		for _, e := range r.Events {
 			m.ownerChanged(ctx, p, e)
 		}

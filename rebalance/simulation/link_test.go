@@ -181,17 +181,21 @@ func (l link) Remaining(_ context.Context, id registry.LeaseID) (left time.Durat
 
 func (l link) Now() time.Duration { return l.w.now }
 
-func (link) Watch(context.Context, string, int64) <-chan registry.WatchResponse {
+func (link) Watch(context.Context, string, int64, ...registry.WatchHints) <-chan registry.WatchResponse {
 	panic("the simulated driver does not watch by channels")
 }
 
-func (link) WatchKey(context.Context, string, int64) <-chan registry.WatchResponse {
+func (link) WatchKey(context.Context, string, int64, ...registry.WatchHints) <-chan registry.WatchResponse {
 	panic("the simulated driver does not watch by channels")
 }
 
-func (link) RequestProgress(context.Context) error { return nil }
+func (link) RoundTrip() time.Duration { return 0 }
 
-func (link) KeepAlive(context.Context, registry.LeaseID) (registry.KeepAliver, error) {
+func (link) ChecksLeases(context.Context, int) bool { return false }
+
+func (link) RequestProgress(context.Context, ...registry.WatchStream) error { return nil }
+
+func (link) KeepAlive(context.Context, registry.LeaseID, ...registry.KeepAliveHints) (registry.KeepAliver, error) {
 	panic("the simulated driver renews by itself")
 }
 

@@ -6,11 +6,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-io/muster/internal/base/renewals"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/internal/registration"
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // process is one member: the real machines, and a driver that does what the real one
@@ -249,7 +249,7 @@ func (s *session) renewAtDeposedLeader() {
 	p.at(confirmed+w.latency(), free, func() {
 		switch {
 		case !s.alive():
-		case w.off == confirmRenewal || renewals.Confirms(readTerm, answerTerm):
+		case w.off == confirmRenewal || etcdclient.ConfirmsRenewal(readTerm, answerTerm):
 			s.extend(sent, s.ttl)
 		default:
 			s.renewAtLeader(sent)

@@ -329,9 +329,9 @@ type gap struct {
 	write func()
 }
 
-func (g *gap) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
+func (g *gap) Watch(ctx context.Context, prefix string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
 	g.once.Do(g.write)
-	return g.Store.Watch(ctx, prefix, from)
+	return g.Store.Watch(ctx, prefix, from, hints...)
 }
 
 // All watches of a View come to one revision within milliseconds after a write under

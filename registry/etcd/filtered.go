@@ -85,7 +85,7 @@ func (f *filtered) read(ctx context.Context, key string, end []byte, o mvcc.Rang
 	return res.KVs, nil
 }
 
-func (f *filtered) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
+func (f *filtered) Watch(ctx context.Context, prefix string, from int64, _ ...registry.WatchHints) <-chan registry.WatchResponse {
 	out, asked := make(chan registry.WatchResponse), make(chan struct{}, 1)
 	f.watches.Store(asked, nil)
 	stream := f.server.Watchable().NewWatchStream()
@@ -118,7 +118,7 @@ func (f *filtered) Watch(ctx context.Context, prefix string, from int64) <-chan 
 	return out
 }
 
-func (f *filtered) RequestProgress(context.Context) error {
+func (f *filtered) RequestProgress(context.Context, ...registry.WatchStream) error {
 	for asked := range f.watches.Range {
 		select {
 		case asked.(chan struct{}) <- struct{}{}:

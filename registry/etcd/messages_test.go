@@ -88,7 +88,7 @@ func TestEtcdHasThePrivateFieldsOfItsRaftLog(t *testing.T) {
 	}
 }
 
-// The rule of package renewals needs the term from before the renewal, and a new leader that refreshes all leases.
+// The rule of etcdclient.ConfirmsRenewal needs the term from before the renewal, and a new leader that refreshes all leases.
 func TestEtcdRenewsLeasesAsTheRuleExpects(t *testing.T) {
 	t.Parallel()
 	dir := moduleDir(t, serverModule)
@@ -99,7 +99,7 @@ func TestEtcdRenewsLeasesAsTheRuleExpects(t *testing.T) {
 		"lease/lessor.go":                `\) Promote\((.*\n){1,8}.*range le.leaseMap {\s*l.refresh\(extend\)`,
 	} {
 		if !regexp.MustCompile(pattern).MatchString(readSource(t, dir, file)) {
-			t.Errorf("%s no longer matches %s; check the rule of package renewals", file, pattern)
+			t.Errorf("%s no longer matches %s; check the rule of etcdclient.ConfirmsRenewal", file, pattern)
 		}
 	}
 }

@@ -16,12 +16,11 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/base/renewals"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcdclient"
 )
 
-// This member answers a renewal only when a quorum read confirms it. Package renewals has the reasons.
+// This member answers a renewal only when a quorum read confirms it. etcdclient.ConfirmsRenewal has the reasons.
 
 const (
 	// readPace is the least time between two quorum reads. Each costs a round of heartbeats, so the
@@ -118,7 +117,7 @@ func (s *Server) confirmRenewals(server any, stream grpc.ServerStream, info *grp
 	case <-stream.Context().Done():
 		return status.FromContextError(stream.Context().Err()).Err()
 	}
-	if err := stream.SetHeader(metadata.Pairs(renewals.ConfirmedHeader, "1")); err != nil {
+	if err := stream.SetHeader(metadata.Pairs(etcdclient.ConfirmedHeader, "1")); err != nil {
 		return err
 	}
 	return serve(server, &confirmedStream{ServerStream: stream, server: s})
@@ -195,7 +194,7 @@ func (c *confirmedStream) SendMsg(message any) error {
 	if c.read.err != nil {
 		return rpctypes.ErrGRPCTimeout
 	}
-	if !renewals.Confirms(c.read.term, res.Header.GetRaftTerm()) {
+	if !etcdclient.ConfirmsRenewal(c.read.term, res.Header.GetRaftTerm()) {
 		ttl, err := c.server.etcd.Server.LeaseRenew(ctx, lease.LeaseID(res.ID))
 		if err != nil && !errors.Is(err, lease.ErrLeaseNotFound) {
 			return rpctypes.ErrGRPCLeaderChanged
@@ -238,7 +237,7 @@ func (s *Server) renewAsLeader(ctx context.Context, id registry.LeaseID) bool {
 	for ctx.Err() == nil && s.ctx.Err() == nil && s.IsLeader() {
 		select {
 		case <-read.done:
-			return read.err == nil && renewals.Confirms(read.term, term)
+			return read.err == nil && etcdclient.ConfirmsRenewal(read.term, term)
 		case <-ctx.Done():
 		case <-time.After(leadCheck):
 		}

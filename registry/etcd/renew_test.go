@@ -11,7 +11,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/base/renewals"
 	"github.com/muster-io/muster/internal/testkit/race"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
@@ -118,7 +117,7 @@ func TestKeepAliveStreamsSayThatTheyAreConfirmed(t *testing.T) {
 		}
 		_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(longLease(t, st))}) // Recv returns the cause
 		res, err := stream.Recv()
-		if header, _ := stream.Header(); res.GetTTL() <= 0 || len(header[renewals.ConfirmedHeader]) == 0 {
+		if header, _ := stream.Header(); res.GetTTL() <= 0 || len(header[etcdclient.ConfirmedHeader]) == 0 {
 			t.Errorf("%s: answer %v with the header %v; error %v", name, res, header, err)
 		}
 	}

@@ -5,12 +5,10 @@ import (
 	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
-	"github.com/muster-io/muster/internal/base/renewals"
 )
 
 // An external etcd, and that of an earlier release, answers a renewal without a quorum. The client then
-// makes the read that confirms the answer. Package renewals has the reasons.
+// makes the read that confirms the answer. ConfirmsRenewal has the reasons.
 
 // A quorumRead makes its request once, when it is first called.
 type quorumRead func() (*answer, error)
@@ -29,7 +27,7 @@ func (c *conn) newQuorumRead(ctx context.Context) quorumRead {
 func (c *conn) confirm(stream pb.Lease_LeaseKeepAliveClient, res *pb.LeaseKeepAliveResponse, read quorumRead) (bool, error) {
 	// Only the stream can tell, because the connection may have led to another member before.
 	header, err := stream.Header()
-	confirmed := err == nil && len(header[renewals.ConfirmedHeader]) > 0
+	confirmed := err == nil && len(header[ConfirmedHeader]) > 0
 	c.unconfirmed.Store(!confirmed)
 	if confirmed {
 		return true, nil
@@ -41,5 +39,5 @@ func (c *conn) confirm(stream pb.Lease_LeaseKeepAliveClient, res *pb.LeaseKeepAl
 	if res.Header.GetClusterId() != a.cluster {
 		return false, errOtherCluster
 	}
-	return renewals.Confirms(a.term, res.Header.GetRaftTerm()), nil
+	return ConfirmsRenewal(a.term, res.Header.GetRaftTerm()), nil
 }

@@ -2,6 +2,7 @@ package etcdclient
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -9,7 +10,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
-	"github.com/muster-io/muster/internal/base/renewals"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -18,12 +18,13 @@ import (
 //
 // Unlike a call, it does not wait for the end of a doubt. A member that is only slow should get the
 // renewal at once, and the stream ends when the Store turns to another.
-func (s *Store) KeepAlive(ctx context.Context, id registry.LeaseID) (registry.KeepAliver, error) {
+func (s *Store) KeepAlive(ctx context.Context, id registry.LeaseID, hints ...registry.KeepAliveHints) (registry.KeepAliver, error) {
 	s.conns.renews.Store(true)
 	c, _, _ := s.conns.now()
 	bound, cancel := bind(ctx, c.ctx)
 	context.AfterFunc(bound, cancel) // ends with the stream's own context, or with the connection
 	k := &keepAliver{conns: s.conns, conn: c, bound: bound, ctx: ctx, cancel: cancel, id: int64(id)}
+	k.mayBeExpired = slices.ContainsFunc(hints, func(h registry.KeepAliveHints) bool { return h.MayBeExpired })
 	defer k.expectAnswer()(false) // a login may hang
 	// The stream waits for a connection, so that the renewal goes out as soon as etcd is back.
 	var err error
@@ -42,6 +43,8 @@ type keepAliver struct {
 	cancel context.CancelFunc // ends the stream
 	stream pb.Lease_LeaseKeepAliveClient
 	id     int64
+
+	mayBeExpired bool // see registry.KeepAliveHints
 
 	mu    sync.Mutex   // Recv sends too
 	reads []quorumRead // one for each Send that Recv has not answered
@@ -114,7 +117,7 @@ func (k *keepAliver) Recv() (time.Duration, error) {
 // expectAnswer has the member questioned if it is late, and doubted if it stays so.
 func (k *keepAliver) expectAnswer() (end func(answered bool)) {
 	stop := k.conns.expectAnswer(renewalLateness)
-	if renewals.MayBeExpired(k.ctx) {
+	if k.mayBeExpired {
 		return func(bool) { stop() }
 	}
 	endPending := k.conn.renewals.begin()

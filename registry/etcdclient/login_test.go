@@ -22,9 +22,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/muster-io/muster/internal/base/outwait"
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/base/watchstream"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/relay"
@@ -96,10 +94,10 @@ func TestCallsAndStreamsShareALogin(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	watch := func(ctx context.Context) error {
+	watch := func(ctx context.Context, hints ...registry.WatchHints) error {
 		key := "/a/watched"
 		res, err := st.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Put(key, nil, 0)}})
-		for r := range st.Watch(ctx, key, res.Revision) {
+		for r := range st.Watch(ctx, key, res.Revision, hints...) {
 			if r.Err != nil || len(r.Events) > 0 {
 				return r.Err
 			}
@@ -113,7 +111,7 @@ func TestCallsAndStreamsShareALogin(t *testing.T) {
 			return err
 		},
 		"renewal":    func() error { return st.Renew(ctx, lease.ID) },
-		"new stream": func() error { return watch(watchstream.Choose(ctx)) },
+		"new stream": func() error { return watch(ctx, registry.WatchHints{Stream: registry.RandomStream()}) },
 	}
 	for round := range 3 {
 		var work sync.WaitGroup
@@ -195,7 +193,7 @@ func TestWaitingCommandOutlastsLoginsWithoutAQuorum(t *testing.T) {
 				})}
 		})
 		// With this DialTimeout, an endpoint that has failed is not tried again.
-		st, err := Open(outwait.Allow(within(t, longEnough)), Options{Endpoints: []string{endpoint}, User: "u", Password: "p", DialTimeout: 1})
+		st, err := Open(within(t, longEnough), Options{Patient: true, Endpoints: []string{endpoint}, User: "u", Password: "p", DialTimeout: 1})
 		if err != nil || logins.Load() < 2 {
 			t.Fatalf("after %v: %v, with %d logins", failure, err, logins.Load())
 		}

@@ -13,8 +13,6 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
-
-	"github.com/muster-io/muster/internal/base/roundtrip"
 )
 
 // The kernel of a busy member still takes connections and acknowledges data. So the network's
@@ -145,8 +143,6 @@ func (d *distance) roundTrip() time.Duration {
 	}
 	return time.Duration(d.kernel.Load())
 }
-
-var _ roundtrip.Meter = (*Store)(nil)
 
 // RoundTrip estimates the network's round trip to the member in use. What a call takes beyond that is
 // etcd's own delay, by which a member of a group decides when to join.

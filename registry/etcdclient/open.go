@@ -17,7 +17,6 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/muster-io/muster/internal/base/logqueue"
-	"github.com/muster-io/muster/internal/base/outwait"
 	"github.com/muster-io/muster/internal/base/pemfile"
 )
 
@@ -41,6 +40,13 @@ type Options struct {
 	// which is enough for a daemon started at the same time, and at once on a Kafka or
 	// HTTP port, or if the TLS settings do not fit. It suits interactive tools.
 	FailFast bool
+	// Patient makes Open wait until its context ends, for an etcd that takes connections but is slow or has no
+	// quorum. A supervisor would only start the program again, which asks the slow etcd more. DialTimeout then
+	// bounds only the other failures.
+	Patient bool
+	// Waiting, if set, gets the cause whenever Open goes on waiting, and nil when the wait is over. A program that
+	// shows the cause can reveal a mistyped host, so Open then also waits for a name that DNS does not resolve.
+	Waiting func(cause error)
 	// Profile is a file from muster profiles create or muster cluster init. It provides the endpoints,
 	// the user and the TLS files that are not set above.
 	Profile string
@@ -58,14 +64,20 @@ type Options struct {
 const BriefDialTimeout = 10 * time.Second
 
 const (
-	// outwaitTimeout replaces a DialTimeout of zero, and any DialTimeout for each attempt of a command that waits for a slow etcd.
-	outwaitTimeout = time.Minute
+	// patientTimeout replaces a DialTimeout of zero, and any DialTimeout for each attempt of a command that waits for a slow etcd.
+	patientTimeout = time.Minute
 	// slowNotice is the time after which such a command says so.
 	slowNotice = 3 * time.Second
 )
 
 // inFleet reports whether the options are those of a member that may start among many others.
 func (o *Options) inFleet() bool { return o.DialTimeout > BriefDialTimeout }
+
+func (o *Options) tellWait(cause error) {
+	if o.Waiting != nil {
+		o.Waiting(cause)
+	}
+}
 
 // Open connects to an etcd cluster and checks that it is fit to carry a registry. It
 // uses the endpoint that first says it can serve; the
@@ -97,7 +109,7 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 	}
 	find := o.first
 	switch {
-	case outwait.Allowed(ctx):
+	case o.Patient:
 		find = o.awaitFirst
 	case o.DialTimeout == 0:
 		find = o.awaitFirstForAMinute
@@ -108,7 +120,7 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 		return nil, err
 	}
 	s.options.DialTimeout = cmp.Or(s.options.DialTimeout, o.DialTimeout)
-	outwait.Tell(ctx, nil)
+	o.tellWait(nil)
 	if o.password != nil {
 		o.password.logTo(o.Logger)
 	}

@@ -16,7 +16,6 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/muster-io/muster/internal/base/freeport"
-	"github.com/muster-io/muster/internal/base/outwait"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/logtest"
@@ -141,15 +140,15 @@ func TestWaitingCommandOutlastsAFailedLookup(t *testing.T) {
 	const unknown = "http://etcd.test:2379"
 	later := freeport.Must()
 	var log locked.Buffer
-	o := Options{Endpoints: []string{unknown, later}, DialTimeout: time.Millisecond, Logger: slog.New(slog.NewTextHandler(&log, nil)),
+	o := Options{Patient: true, Endpoints: []string{unknown, later}, DialTimeout: time.Millisecond, Logger: slog.New(slog.NewTextHandler(&log, nil)),
 		Addresses: map[string]string{unknown: "etcd..test:2379"}} // the resolver refuses this name, and asks no server
-	if _, err := Open(outwait.Allow(within(t, longEnough)), o); !lookupFailed(err) || log.HasLine("etcd cannot serve yet") {
+	if _, err := Open(within(t, longEnough), o); !lookupFailed(err) || log.HasLine("etcd cannot serve yet") {
 		t.Fatalf("a command without probes does not end at once: %v", err)
 	}
-	told := func(cause error) { fmt.Fprintln(&log, "told:", cause) }
+	o.Waiting = func(cause error) { fmt.Fprintln(&log, "told:", cause) }
 	opened := make(chan error, 1)
 	go func() {
-		st, err := Open(outwait.Listen(outwait.Allow(within(t, longEnough)), told), o)
+		st, err := Open(within(t, longEnough), o)
 		if err == nil {
 			st.Close()
 		}

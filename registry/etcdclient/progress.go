@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/muster-io/muster/internal/base/watchstream"
+	"github.com/muster-io/muster/registry"
 )
 
 // etcd tells all watches of a stream together how far they have come. It looks at
@@ -39,7 +39,8 @@ func watchProgress(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientCo
 		return stream, err
 	}
 	headers, _ := metadata.FromOutgoingContext(ctx)
-	return &progressStream{ClientStream: stream, ofView: slices.ContainsFunc(headers.Get(streamHeader), watchstream.OfView)}, nil
+	ofView := slices.ContainsFunc(headers.Get(streamHeader), func(name string) bool { return registry.WatchStream(name).OfView() })
+	return &progressStream{ClientStream: stream, ofView: ofView}, nil
 }
 
 type progressStream struct {

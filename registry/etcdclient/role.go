@@ -10,7 +10,6 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/muster-io/muster/internal/base/leasecost"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -27,7 +26,8 @@ type knownRoles struct {
 	failing bool
 }
 
-var _ leasecost.Meter = (*Store)(nil)
+// maxAdvisedKeys is the number of keys on one lease above which a Store warns.
+const maxAdvisedKeys = 1000
 
 // ChecksLeases reports whether etcd checks the permission for each key of a lease whenever this Store puts
 // a key with that lease. It does so for a user without the role root. If keys, the number of keys that the
@@ -63,11 +63,11 @@ func (s *Store) ChecksLeases(ctx context.Context, keys int) bool {
 	if known.names == nil {
 		return false
 	}
-	if keys > leasecost.MaxAdvised && !known.warned {
+	if keys > maxAdvisedKeys && !known.warned {
 		known.warned = true
 		s.options.Logger.Warn("a session has so many keys that etcd is slow to write them, because it checks them all at each write "+
 			"unless the user has the role root; spread the partitions over more members, or give the user that role",
-			"user", user, "role", strings.Join(known.names, ","), "keys", keys, "advised", leasecost.MaxAdvised)
+			"user", user, "role", strings.Join(known.names, ","), "keys", keys, "advised", maxAdvisedKeys)
 	}
 	return true
 }

@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/internal/base/leasecost"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/registry"
@@ -40,11 +39,11 @@ func TestOnlyALimitedRoleHasItsLeasesChecked(t *testing.T) {
 		var log locked.Buffer
 		store := openWithUser(t, c.endpoint, c.user, &log)
 		st := registry.Measured(store, func(registry.Call) {})
-		if got := leasecost.Applies(t.Context(), st, leasecost.MaxAdvised); got != c.want || log.Contains("role=") {
+		if got := registry.NeedsShortTxns(t.Context(), st, maxAdvisedKeys); got != c.want || log.Contains("role=") {
 			t.Errorf("%s: checked = %v, want %v and no warning:\n%s", c.name, got, c.want, log.String())
 		}
 		for range 2 {
-			leasecost.Applies(t.Context(), st, leasecost.MaxAdvised+1)
+			registry.NeedsShortTxns(t.Context(), st, maxAdvisedKeys+1)
 		}
 		store.flushLog()
 		warned := strings.Count(log.String(), "role=") == 1 && log.HasLine("WARN", "user=worker", "role=limited", "keys=1001")

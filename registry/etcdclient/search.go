@@ -19,7 +19,6 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/muster-io/muster/internal/base/libtext"
-	"github.com/muster-io/muster/internal/base/outwait"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/registry"
 )
@@ -32,7 +31,7 @@ func (o *Options) first(ctx context.Context, secrets *tls.Config) (*conn, *answe
 // awaitFirst is first, without a limit for as long as etcd takes connections. It raises DialTimeout.
 func (o *Options) awaitFirst(ctx context.Context, secrets *tls.Config) (*conn, *answer, error) {
 	limit := cmp.Or(o.DialTimeout, BriefDialTimeout)
-	o.DialTimeout = outwaitTimeout
+	o.DialTimeout = patientTimeout
 	notice := time.AfterFunc(slowNotice, func() {
 		o.Logger.Warn("etcd does not answer yet; waiting for it", "endpoints", strings.Join(o.Endpoints, ","))
 	})
@@ -43,12 +42,12 @@ func (o *Options) awaitFirst(ctx context.Context, secrets *tls.Config) (*conn, *
 		answers := errors.Is(err, registry.ErrSlow) || errors.Is(err, ErrNoQuorum)
 		// DNS often fails while a cluster starts, and then caches that. But the name may also be mistyped, so
 		// only a command whose probes show the cause waits for it.
-		awaitsName := lookupFailed(err) && outwait.Heard(ctx)
+		awaitsName := lookupFailed(err) && o.Waiting != nil
 		mayPass := answers || awaitsName
 		if !mayPass || ctx.Err() != nil {
 			return c, a, err
 		}
-		outwait.Tell(ctx, err)
+		o.tellWait(err)
 		o.Logger.Warn("etcd cannot serve yet; waiting for it", "error", err)
 		if !pause.Sleep(ctx, time.Second) && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 			return nil, nil, err // another search would have no time to learn the cause
@@ -58,7 +57,7 @@ func (o *Options) awaitFirst(ctx context.Context, secrets *tls.Config) (*conn, *
 
 // awaitFirstForAMinute is awaitFirst with the limit of a DialTimeout of zero.
 func (o *Options) awaitFirstForAMinute(ctx context.Context, secrets *tls.Config) (*conn, *answer, error) {
-	ctx, cancel := context.WithTimeout(ctx, outwaitTimeout)
+	ctx, cancel := context.WithTimeout(ctx, patientTimeout)
 	defer cancel()
 	return o.awaitFirst(ctx, secrets)
 }

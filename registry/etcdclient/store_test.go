@@ -8,7 +8,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/muster-io/muster/internal/base/watchstream"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -40,7 +39,7 @@ func TestEachCallOfAClosedStoreSaysSo(t *testing.T) {
 		t.Fatal(err)
 	}
 	watches := func() []<-chan registry.WatchResponse {
-		return []<-chan registry.WatchResponse{st.Watch(ctx, "/", 1), st.WatchKey(ctx, "/a", 1), st.Watch(watchstream.Omit(ctx, "/b/"), "/", 1)}
+		return []<-chan registry.WatchResponse{st.Watch(ctx, "/", 1), st.WatchKey(ctx, "/a", 1), st.Watch(ctx, "/", 1, registry.WatchHints{Omit: "/b/"})}
 	}
 	earlier, kv := watches(), clientv3.RetryKVClient(st.Client())
 	write := registry.Txn{Then: []registry.Op{registry.Put("/a", nil, 0)}}

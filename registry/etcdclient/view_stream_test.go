@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/internal/base/watchstream"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
 	"github.com/muster-io/muster/internal/testkit/relay"
 	"github.com/muster-io/muster/registry"
@@ -75,7 +74,7 @@ func TestExactWatchGetsOneKey(t *testing.T) {
 	st := openOwn(t)
 	from := put(t, st, "/t2", "x")
 	put(t, st, "/t", "x")
-	if r := <-st.Watch(watchstream.Exact(within(t, longEnough)), "/t", from); len(r.Events) != 1 || r.Events[0].Key != "/t" {
+	if r := <-st.Watch(within(t, longEnough), "/t", from, registry.WatchHints{Exact: true}); len(r.Events) != 1 || r.Events[0].Key != "/t" {
 		t.Errorf("got %+v", r)
 	}
 }

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -17,7 +19,6 @@ import (
 
 	"github.com/muster-io/muster/internal/base/libtext"
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/base/watchstream"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -27,24 +28,25 @@ const streamHeader = "muster-stream"
 // watchContext is the same for Watch and RequestProgress of a view, since the
 // client shares a stream among those whose metadata are equal. A watch on a
 // member that lost its leader ends, in place of hanging in the past.
-func watchContext(ctx context.Context, stream string) context.Context {
-	return metadata.AppendToOutgoingContext(clientv3.WithRequireLeader(ctx), streamHeader, stream)
+func watchContext(ctx context.Context, stream registry.WatchStream) context.Context {
+	return metadata.AppendToOutgoingContext(clientv3.WithRequireLeader(ctx), streamHeader, string(stream))
 }
 
 // Watch implements registry.Store.
-func (s *Store) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
-	if watchstream.IsExact(ctx) {
-		return s.watchRange(ctx, prefix, "", from)
+func (s *Store) Watch(ctx context.Context, prefix string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
+	h := registry.JoinWatchHints(hints)
+	switch {
+	case h.Exact:
+		return s.watchRange(ctx, prefix, "", from, h)
+	case len(h.Omit) > len(prefix) && strings.HasPrefix(h.Omit, prefix):
+		return s.watchAround(ctx, prefix, from, h)
 	}
-	if omitted := watchstream.Omitted(ctx); len(omitted) > len(prefix) && strings.HasPrefix(omitted, prefix) {
-		return s.watchAround(ctx, prefix, omitted, from)
-	}
-	return s.watchRange(ctx, prefix, registry.PrefixEnd(prefix), from)
+	return s.watchRange(ctx, prefix, registry.PrefixEnd(prefix), from, h)
 }
 
 // watchOptions adds previous values, unless the watch has declined them.
-func watchOptions(ctx context.Context, options ...clientv3.OpOption) []clientv3.OpOption {
-	if watchstream.WantsPrevious(ctx) {
+func watchOptions(h registry.WatchHints, options ...clientv3.OpOption) []clientv3.OpOption {
+	if !h.NoPrevious && h.Stream == "" {
 		return append(options, clientv3.WithPrevKV())
 	}
 	return options
@@ -56,18 +58,17 @@ func watchOptions(ctx context.Context, options ...clientv3.OpOption) []clientv3.
 // It begins one revision early and leaves that out: etcd answers no progress
 // request of a stream as long as one of its watches begins in the future, and
 // "after what I have read" is the future until somebody writes.
-func (s *Store) watchRange(ctx context.Context, first, end string, from int64) <-chan registry.WatchResponse {
-	stream := watchstream.Name(ctx)
-	w := &watch{s: s, out: make(chan registry.WatchResponse), from: from}
+func (s *Store) watchRange(ctx context.Context, first, end string, from int64, h registry.WatchHints) <-chan registry.WatchResponse {
+	w := &watch{s: s, out: make(chan registry.WatchResponse), from: from, quiet: h.Quiet}
 	w.open = func(ctx context.Context, c *conn) clientv3.WatchChan {
 		// Without a connection this blocks until there is one.
-		return c.client.Watch(watchContext(ctx, stream), cmp.Or(first, "\x00"), // the client's word for the first key
-			watchOptions(ctx, clientv3.WithRange(end), clientv3.WithRev(max(w.from-1, 1)), clientv3.WithProgressNotify())...)
+		return c.client.Watch(watchContext(ctx, h.Stream), cmp.Or(first, "\x00"), // the client's word for the first key
+			watchOptions(h, clientv3.WithRange(end), clientv3.WithRev(max(w.from-1, 1)), clientv3.WithProgressNotify())...)
 	}
-	s.streams.Store(w, stream)
+	s.streams.Store(w, h.Stream)
 	go func() {
 		defer s.streams.Delete(w)
-		if !watchstream.IsQuiet(ctx) {
+		if !w.quiet {
 			defer s.conns.keepAsking()()
 		}
 		w.run(ctx)
@@ -79,13 +80,14 @@ func (s *Store) watchRange(ctx context.Context, first, end string, from int64) <
 // Watch. It begins with the present and asks for the past: etcd brings a watch that
 // begins in the past up to date only every 100 ms, and the holder of a partition
 // that is waited for gives it up sooner than that.
-func (s *Store) WatchKey(ctx context.Context, key string, from int64) <-chan registry.WatchResponse {
-	w := &watch{s: s, out: make(chan registry.WatchResponse), from: from}
+func (s *Store) WatchKey(ctx context.Context, key string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
+	h := registry.JoinWatchHints(hints)
+	w := &watch{s: s, out: make(chan registry.WatchResponse), from: from, quiet: h.Quiet}
 	streams := min(1+s.keyWatches.Add(1)/keysPerStream, maxKeyStreams)
 	name := "keys" + strconv.FormatInt(rand.N(streams), 10)
 	w.open = func(ctx context.Context, c *conn) clientv3.WatchChan {
 		stream := metadata.AppendToOutgoingContext(watchContext(ctx, ""), "muster-watch", name)
-		return c.client.Watch(stream, key, watchOptions(ctx, clientv3.WithCreatedNotify())...)
+		return c.client.Watch(stream, key, watchOptions(h, clientv3.WithCreatedNotify())...)
 	}
 	w.created = func(ctx context.Context) registry.WatchResponse { return s.present(ctx, key, w.from) }
 	go func() {
@@ -117,6 +119,7 @@ type watch struct {
 	s     *Store
 	out   chan registry.WatchResponse
 	from  int64     // the first revision that has not been passed on
+	quiet bool      // see registry.WatchHints
 	heard time.Time // when from was last raised
 	open  func(ctx context.Context, c *conn) clientv3.WatchChan
 	// created reads what is there, once a watch that begins with the present stands.
@@ -148,7 +151,7 @@ func (w *watch) run(ctx context.Context) {
 			}
 		}
 		if w.s.conns.left(c) {
-			if watchstream.IsQuiet(ctx) && time.Since(w.heard) > maxQuietCatchUp {
+			if w.quiet && time.Since(w.heard) > maxQuietCatchUp {
 				w.pass(ctx, registry.WatchResponse{Err: errFarBehind})
 				return
 			}
@@ -243,22 +246,22 @@ func watchResponse(res clientv3.WatchResponse, from int64) registry.WatchRespons
 	return r
 }
 
-// RequestProgress implements registry.Store. A view asks only its own stream; any other
-// caller asks all.
-func (s *Store) RequestProgress(ctx context.Context) error {
+// RequestProgress implements registry.Store.
+func (s *Store) RequestProgress(ctx context.Context, streams ...registry.WatchStream) error {
 	if s.conns.closed() {
 		return registry.ErrStoreClosed
 	}
 	c, _ := s.conns.use(ctx)
 	ctx, release := bind(ctx, c.ctx)
 	defer release()
-	streams := map[string]bool{watchstream.Name(ctx): true}
-	if streams[""] {
+	if len(streams) == 0 {
+		open := map[registry.WatchStream]bool{"": true}
 		for _, stream := range s.streams.Range {
-			streams[stream.(string)] = true
+			open[stream.(registry.WatchStream)] = true
 		}
+		streams = slices.Collect(maps.Keys(open))
 	}
-	for stream := range streams {
+	for _, stream := range streams {
 		if err := c.client.RequestProgress(watchContext(ctx, stream)); err != nil {
 			return s.explain(err)
 		}

@@ -14,15 +14,15 @@ import (
 // between these bounds, because etcd may only be slow.
 const minSidesRetry, maxSidesRetry = 20 * time.Millisecond, time.Second
 
-// watchAround watches the ranges on both sides of omitted, a longer prefix, as one.
-func (s *Store) watchAround(ctx context.Context, prefix, omitted string, from int64) <-chan registry.WatchResponse {
+// watchAround watches the ranges on both sides of h.Omit, a longer prefix, as one.
+func (s *Store) watchAround(ctx context.Context, prefix string, from int64, h registry.WatchHints) <-chan registry.WatchResponse {
 	ctx, cancel := context.WithCancel(ctx)
-	below := s.watchRange(ctx, prefix, omitted, from)
-	above := s.watchRange(ctx, registry.PrefixEnd(omitted), registry.PrefixEnd(prefix), from)
+	below := s.watchRange(ctx, prefix, h.Omit, from, h)
+	above := s.watchRange(ctx, registry.PrefixEnd(h.Omit), registry.PrefixEnd(prefix), from, h)
 	out := make(chan registry.WatchResponse)
 	go func() {
 		defer close(out)
-		s.mergeSides(ctx, below, above, &sides{omitted: omitted, reached: [2]int64{from - 1, from - 1}}, out)
+		s.mergeSides(ctx, h.Stream, below, above, &sides{omitted: h.Omit, reached: [2]int64{from - 1, from - 1}}, out)
 		cancel()
 		for range below {
 		}
@@ -33,7 +33,7 @@ func (s *Store) watchAround(ctx context.Context, prefix, omitted string, from in
 }
 
 // mergeSides returns when either watch has ended.
-func (s *Store) mergeSides(ctx context.Context, below, above <-chan registry.WatchResponse, both *sides, out chan<- registry.WatchResponse) {
+func (s *Store) mergeSides(ctx context.Context, stream registry.WatchStream, below, above <-chan registry.WatchResponse, both *sides, out chan<- registry.WatchResponse) {
 	var retry <-chan time.Time // nil unless events wait for the answer to a request
 	backoff := pause.Backoff{Min: minSidesRetry, Max: maxSidesRetry}
 	for {
@@ -65,7 +65,7 @@ func (s *Store) mergeSides(ctx context.Context, below, above <-chan registry.Wat
 			return
 		}
 		if len(both.held) > 0 && retry == nil {
-			_ = s.RequestProgress(ctx) // it is repeated
+			_ = s.RequestProgress(ctx, stream) // it is repeated
 			retry = time.After(backoff.Next())
 		}
 	}

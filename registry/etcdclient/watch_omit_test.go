@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/internal/base/watchstream"
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
@@ -43,8 +42,8 @@ func TestWatchAroundCoordination(t *testing.T) {
 		}
 	}
 	writeSome()
-	ctx := watchstream.Choose(within(t, longEnough))
-	responses := coordkeys.Skip(st, "/r").Watch(ctx, "/r/", from)
+	ctx, stream := within(t, longEnough), registry.RandomStream()
+	responses := coordkeys.Skip(st, "/r").Watch(ctx, "/r/", from, registry.WatchHints{Stream: stream})
 	writeSome()
 
 	var got []string
@@ -52,7 +51,7 @@ func TestWatchAroundCoordination(t *testing.T) {
 	await := func(revision int64, ask bool) {
 		for reached < revision {
 			if ask {
-				_ = st.RequestProgress(ctx) // it is repeated
+				_ = st.RequestProgress(ctx, stream) // it is repeated
 			}
 			select {
 			case <-time.After(10 * time.Millisecond):

@@ -47,12 +47,12 @@ func (w *wrong) Range(ctx context.Context, r registry.RangeRequest) (registry.Ra
 	return res, err
 }
 
-func (w *wrong) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
-	return w.pass(w.Store.Watch(ctx, prefix, from+w.from))
+func (w *wrong) Watch(ctx context.Context, prefix string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
+	return w.pass(w.Store.Watch(ctx, prefix, from+w.from, hints...))
 }
 
-func (w *wrong) WatchKey(ctx context.Context, key string, from int64) <-chan registry.WatchResponse {
-	return w.pass(w.Store.WatchKey(ctx, key, from+w.fromKey))
+func (w *wrong) WatchKey(ctx context.Context, key string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
+	return w.pass(w.Store.WatchKey(ctx, key, from+w.fromKey, hints...))
 }
 
 func (w *wrong) pass(in <-chan registry.WatchResponse) <-chan registry.WatchResponse {

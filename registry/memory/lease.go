@@ -116,8 +116,14 @@ func (s *Store) Remaining(ctx context.Context, id registry.LeaseID) (left time.D
 	return left, err
 }
 
+// ChecksLeases implements registry.Store.
+func (s *Store) ChecksLeases(context.Context, int) bool { return false }
+
+// RoundTrip implements registry.Store.
+func (s *Store) RoundTrip() time.Duration { return 0 }
+
 // KeepAlive implements registry.Store.
-func (s *Store) KeepAlive(ctx context.Context, id registry.LeaseID) (registry.KeepAliver, error) {
+func (s *Store) KeepAlive(ctx context.Context, id registry.LeaseID, _ ...registry.KeepAliveHints) (registry.KeepAliver, error) {
 	if err := s.around(ctx, "keepalive", func() error { return nil }); err != nil {
 		return nil, err
 	}

@@ -24,12 +24,12 @@ type watcher struct {
 }
 
 // Watch implements registry.Store.
-func (s *Store) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
+func (s *Store) Watch(ctx context.Context, prefix string, from int64, _ ...registry.WatchHints) <-chan registry.WatchResponse {
 	return s.watch(ctx, prefix, false, from)
 }
 
 // WatchKey implements registry.Store.
-func (s *Store) WatchKey(ctx context.Context, key string, from int64) <-chan registry.WatchResponse {
+func (s *Store) WatchKey(ctx context.Context, key string, from int64, _ ...registry.WatchHints) <-chan registry.WatchResponse {
 	return s.watch(ctx, key, true, from)
 }
 
@@ -70,7 +70,7 @@ func (s *Store) watch(ctx context.Context, key string, alone bool, from int64) <
 }
 
 // RequestProgress implements registry.Store.
-func (s *Store) RequestProgress(ctx context.Context) error {
+func (s *Store) RequestProgress(ctx context.Context, _ ...registry.WatchStream) error {
 	return s.around(ctx, "progress", func() error {
 		if s.held {
 			return nil

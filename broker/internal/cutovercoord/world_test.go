@@ -256,8 +256,8 @@ func (d *daemon) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, e
 }
 
 // Watch delays the events, so that the coordinator decides by old facts.
-func (d *daemon) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
-	return d.w.delayed(ctx, d.Store.Watch(ctx, prefix, from), d.w.delay)
+func (d *daemon) Watch(ctx context.Context, prefix string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
+	return d.w.delayed(ctx, d.Store.Watch(ctx, prefix, from, hints...), d.w.delay)
 }
 
 func (w *world) delayed(ctx context.Context, in <-chan registry.WatchResponse, delay func()) <-chan registry.WatchResponse {
@@ -327,8 +327,8 @@ type deaf struct {
 	w *world
 }
 
-func (s deaf) WatchKey(ctx context.Context, key string, from int64) <-chan registry.WatchResponse {
-	return s.w.delayed(ctx, s.Store.WatchKey(ctx, key, from), func() {
+func (s deaf) WatchKey(ctx context.Context, key string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
+	return s.w.delayed(ctx, s.Store.WatchKey(ctx, key, from, hints...), func() {
 		s.w.mu.Lock()
 		late := s.w.faults && s.w.rand.IntN(2) == 0
 		s.w.mu.Unlock()

@@ -7,7 +7,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/muster-io/muster/internal/base/leasecost"
 	"github.com/muster-io/muster/internal/base/monitor"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/retrylog"
@@ -84,8 +83,8 @@ func (r *Registration) writeCounts(ctx context.Context, s *registry.Session) err
 	batch := registry.MaxNested
 	limited, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
-	if leasecost.Applies(limited, r.opts.Store, keys) {
-		batch = min(batch, leasecost.MaxPuts(keys))
+	if registry.NeedsShortTxns(limited, r.opts.Store, keys) {
+		batch = min(batch, registry.MaxLeasePuts(keys))
 	}
 	for part := range slices.Chunk(topics, batch) {
 		if !s.Alive() {

@@ -75,11 +75,11 @@ func (l *link) Txn(ctx context.Context, txn registry.Txn) (registry.TxnResult, e
 	return l.Store.Txn(ctx, txn)
 }
 
-func (l *link) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
+func (l *link) Watch(ctx context.Context, prefix string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
 	out := make(chan registry.WatchResponse)
 	go func() {
 		defer close(out)
-		for res := range l.Store.Watch(ctx, prefix, from) {
+		for res := range l.Store.Watch(ctx, prefix, from, hints...) {
 			l.events.pass(ctx)
 			out <- res
 		}

@@ -405,7 +405,7 @@ func TestSessionsWithManyNodesShareShortTransactionsForALimitedRole(t *testing.T
 		const sessions, nodes = 24, 400
 		slow := memory.New()
 		st := leasecheck.New(slow)
-		port := startServer(t, zookeeper.Options{Store: st, LeaseMeter: st})
+		port := startServer(t, zookeeper.Options{Store: st})
 		clients := make([]*zk.Client, sessions)
 		for i := range clients {
 			clients[i] = port.client()

@@ -85,11 +85,11 @@ type replacedWatch struct {
 	other atomic.Pointer[memory.Store]
 }
 
-func (s *replacedWatch) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
+func (s *replacedWatch) Watch(ctx context.Context, prefix string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
 	if other := s.other.Swap(nil); other != nil {
-		return other.Watch(ctx, prefix, from)
+		return other.Watch(ctx, prefix, from, hints...)
 	}
-	return s.Store.Watch(ctx, prefix, from)
+	return s.Store.Watch(ctx, prefix, from, hints...)
 }
 
 // The restored registry has already passed the old revision, so no probe sees it go back.
@@ -181,12 +181,12 @@ type unansweredProgress struct {
 	dropped  atomic.Int64
 }
 
-func (s *unansweredProgress) RequestProgress(ctx context.Context) error {
+func (s *unansweredProgress) RequestProgress(ctx context.Context, streams ...registry.WatchStream) error {
 	if s.dropping.Load() {
 		s.dropped.Add(1)
 		return nil
 	}
-	return s.Store.RequestProgress(ctx)
+	return s.Store.RequestProgress(ctx, streams...)
 }
 
 func TestWaitingClientsShareRepeatedRequestsForProgress(t *testing.T) {

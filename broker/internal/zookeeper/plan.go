@@ -4,7 +4,6 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/muster-io/muster/internal/base/leasecost"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
 )
@@ -19,7 +18,7 @@ type plan struct {
 	// lean omits optional puts, so that a full etcd takes deletions.
 	lean bool
 	room room
-	// checked is set if etcd checks all keys of a lease at each put; see package leasecost.
+	// checked is set if etcd checks all keys of a lease at each put; see registry.NeedsShortTxns.
 	checked bool
 
 	drafts []draft
@@ -206,7 +205,7 @@ func (p *plan) checksTooMany() bool {
 			checks += p.tree.leaseKeys(op.Lease)
 		}
 	}
-	return checks > leasecost.MaxChecks
+	return checks > registry.MaxLeaseChecks
 }
 
 // get returns a node, and makes the transaction depend on it.

@@ -134,11 +134,11 @@ type breakableWatch struct {
 	end func() // returns when the watch sends nothing more
 }
 
-func (s *breakableWatch) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
+func (s *breakableWatch) Watch(ctx context.Context, prefix string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	ctx, cancel := context.WithCancel(ctx)
-	in, out, ended := s.Store.Watch(ctx, prefix, from), make(chan registry.WatchResponse), make(chan struct{})
+	in, out, ended := s.Store.Watch(ctx, prefix, from, hints...), make(chan registry.WatchResponse), make(chan struct{})
 	s.end = func() { cancel(); <-ended }
 	go func() {
 		defer close(ended)

@@ -18,7 +18,6 @@ import (
 
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/access/audit"
-	"github.com/muster-io/muster/internal/base/leasecost"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/registry"
@@ -34,8 +33,6 @@ type Options struct {
 	Root     registry.Root
 	// MaxTxnOps is the store's limit, which bounds a multi. The default is registry.MaxTxnOps.
 	MaxTxnOps int
-	// LeaseMeter, if set, tells whether sessions with many nodes need short transactions.
-	LeaseMeter leasecost.Meter
 	// Renew renews a lease once, or returns registry.ErrLeaseNotFound. The default opens a
 	// keep-alive stream for each call.
 	Renew func(context.Context, registry.LeaseID) error

@@ -13,7 +13,6 @@ import (
 	"github.com/muster-io/muster/broker/internal/peerclosed"
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/base/renewals"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
@@ -206,17 +205,17 @@ func (c *conn) renewAlone(ctx context.Context) error {
 	select {
 	case tokens <- struct{}{}:
 		defer func() { <-tokens }()
-		return RenewOnce(renewals.OfExpired(ctx), c.server.opts.Store, c.id)
+		return RenewOnce(ctx, c.server.opts.Store, c.id, registry.KeepAliveHints{MayBeExpired: true})
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
 }
 
 // RenewOnce renews a lease on a stream of its own. It is the default of Options.Renew.
-func RenewOnce(ctx context.Context, st registry.Store, id registry.LeaseID) error {
+func RenewOnce(ctx context.Context, st registry.Store, id registry.LeaseID, hints ...registry.KeepAliveHints) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream, err := st.KeepAlive(ctx, id)
+	stream, err := st.KeepAlive(ctx, id, hints...)
 	if err != nil {
 		return err
 	}

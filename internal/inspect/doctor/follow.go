@@ -169,8 +169,8 @@ type deniable struct {
 	queue *queue
 }
 
-func (d deniable) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
-	in, out := d.Store.Watch(ctx, prefix, from), make(chan registry.WatchResponse)
+func (d deniable) Watch(ctx context.Context, prefix string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
+	in, out := d.Store.Watch(ctx, prefix, from, hints...), make(chan registry.WatchResponse)
 	go func() {
 		defer close(out)
 		for r := range in {

@@ -42,11 +42,11 @@ func (c *cuttable) Revoke(ctx context.Context, id registry.LeaseID) error {
 	return c.Store.Revoke(ctx, id)
 }
 
-func (c *cuttable) KeepAlive(ctx context.Context, id registry.LeaseID) (registry.KeepAliver, error) {
+func (c *cuttable) KeepAlive(ctx context.Context, id registry.LeaseID, hints ...registry.KeepAliveHints) (registry.KeepAliver, error) {
 	if c.cut.Load() {
 		return nil, errKilled
 	}
-	k, err := c.Store.KeepAlive(ctx, id)
+	k, err := c.Store.KeepAlive(ctx, id, hints...)
 	return cuttableKeepAlive{k, c}, err
 }
 

@@ -34,9 +34,9 @@ func (w *within) Range(ctx context.Context, r registry.RangeRequest) (registry.R
 	return w.Store.Range(ctx, r)
 }
 
-func (w *within) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
+func (w *within) Watch(ctx context.Context, prefix string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
 	w.see(prefix)
-	return w.Store.Watch(ctx, prefix, from)
+	return w.Store.Watch(ctx, prefix, from, hints...)
 }
 
 func (w *within) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {

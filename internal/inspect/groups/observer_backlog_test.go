@@ -28,8 +28,8 @@ func (s *overloadedStore) Range(ctx context.Context, r registry.RangeRequest) (r
 	return s.Store.Range(ctx, r)
 }
 
-func (s *overloadedStore) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
-	in, out := s.Store.Watch(ctx, prefix, from), make(chan registry.WatchResponse)
+func (s *overloadedStore) Watch(ctx context.Context, prefix string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
+	in, out := s.Store.Watch(ctx, prefix, from, hints...), make(chan registry.WatchResponse)
 	go func() {
 		defer close(out)
 		for r := range in {

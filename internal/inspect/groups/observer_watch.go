@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/base/contain"
-	"github.com/muster-io/muster/internal/base/watchstream"
 	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/inspect/offload"
@@ -130,7 +129,7 @@ func (w *watcher) run(ctx context.Context) error {
 	w.readCluster(view.Snapshot())
 	w.state.restart(names)
 	w.readEstate(view.Snapshot())
-	events := w.filtered.Watch(watchstream.Choose(ctx), w.root.Groups(), revision+1)
+	events := w.filtered.Watch(ctx, w.root.Groups(), revision+1, registry.WatchHints{Stream: registry.RandomStream()})
 	in, ended := &inbox{filled: make(chan struct{}, 1)}, make(chan error, 1)
 	w.inbox = in
 	var filling contain.Group

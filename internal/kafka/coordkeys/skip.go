@@ -4,7 +4,6 @@ import (
 	"context"
 	"strings"
 
-	"github.com/muster-io/muster/internal/base/watchstream"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -20,8 +19,8 @@ type skipping struct {
 	prefix string
 }
 
-func (s skipping) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
-	return s.Store.Watch(watchstream.Omit(ctx, s.prefix), prefix, from)
+func (s skipping) Watch(ctx context.Context, prefix string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
+	return s.Store.Watch(ctx, prefix, from, registry.JoinWatchHints(hints), registry.WatchHints{Omit: s.prefix})
 }
 
 func (s skipping) Range(ctx context.Context, r registry.RangeRequest) (registry.RangeResult, error) {

@@ -18,9 +18,9 @@ type Store struct {
 func New(st registry.Store, err error) Store { return Store{st, err, make(chan struct{})} }
 
 // Watch implements registry.Store.
-func (s Store) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
+func (s Store) Watch(ctx context.Context, prefix string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
 	ctx, cancel := context.WithCancel(ctx)
-	in, out := s.Store.Watch(ctx, prefix, from), make(chan registry.WatchResponse)
+	in, out := s.Store.Watch(ctx, prefix, from, hints...), make(chan registry.WatchResponse)
 	go func() {
 		defer close(out)
 		defer cancel()

@@ -1,4 +1,4 @@
-// Package leasecheck stands in for the permission checks that package leasecost describes.
+// Package leasecheck stands in for the permission checks that registry.Store.ChecksLeases describes.
 package leasecheck
 
 import (
@@ -7,7 +7,6 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/muster-io/muster/internal/base/leasecost"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -26,7 +25,7 @@ func New(st registry.Store) *Store {
 	return &Store{Store: st, keys: map[registry.LeaseID]map[string]bool{}}
 }
 
-// ChecksLeases implements leasecost.Meter.
+// ChecksLeases implements registry.Store.
 func (s *Store) ChecksLeases(context.Context, int) bool { return true }
 
 // Txn implements registry.Store.
@@ -72,7 +71,7 @@ func (s *Store) WantShort(t testing.TB, keys int) {
 		t.Errorf("the largest lease has %d keys, want at least %d", largest, keys)
 	}
 	// Writers do not count the few other keys of their leases, such as a registration.
-	if limit := leasecost.MaxChecks * 11 / 10; s.most > limit {
+	if limit := registry.MaxLeaseChecks * 11 / 10; s.most > limit {
 		t.Errorf("one transaction costs etcd %d checks, want at most %d", s.most, limit)
 	}
 }

@@ -433,8 +433,8 @@ func (l *link) Range(ctx context.Context, r registry.RangeRequest) (res registry
 	return res, errors.Join(err, l.pass(ctx))
 }
 
-func (l *link) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
-	in, out := l.Store.Watch(ctx, prefix, from), make(chan registry.WatchResponse)
+func (l *link) Watch(ctx context.Context, prefix string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
+	in, out := l.Store.Watch(ctx, prefix, from, hints...), make(chan registry.WatchResponse)
 	go func() {
 		defer close(out)
 		for r := range in {
@@ -463,8 +463,8 @@ func (l *link) Revoke(ctx context.Context, id registry.LeaseID) error {
 	return l.Store.Revoke(ctx, id)
 }
 
-func (l *link) KeepAlive(ctx context.Context, id registry.LeaseID) (registry.KeepAliver, error) {
-	k, err := l.Store.KeepAlive(ctx, id)
+func (l *link) KeepAlive(ctx context.Context, id registry.LeaseID, hints ...registry.KeepAliveHints) (registry.KeepAliver, error) {
+	k, err := l.Store.KeepAlive(ctx, id, hints...)
 	return keepAliver{k, l}, err
 }
 

@@ -71,8 +71,8 @@ func TestUnreadableTopicIsNotTakenForAnEmptyOne(t *testing.T) {
 // lateWatches delivers the responses of watches late.
 type lateWatches struct{ registry.Store }
 
-func (s lateWatches) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
-	in, out := s.Store.Watch(ctx, prefix, from), make(chan registry.WatchResponse)
+func (s lateWatches) Watch(ctx context.Context, prefix string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
+	in, out := s.Store.Watch(ctx, prefix, from, hints...), make(chan registry.WatchResponse)
 	go func() {
 		defer close(out)
 		for res := range in {

@@ -11,7 +11,6 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/registration"
-	"github.com/muster-io/muster/internal/base/leasecost"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
@@ -130,8 +129,8 @@ func (d *driver) read(ctx context.Context) (*state, error) {
 func (d *driver) limitPuts(ctx context.Context, s *state) {
 	keys := len(s.lineup.Members) + max(len(s.owners)-s.foreignOwners, len(s.held), len(s.due))
 	s.maxPuts = registry.MaxTxnOps
-	if leasecost.Applies(ctx, d.opts.Store, keys) {
-		s.maxPuts = leasecost.MaxPuts(keys)
+	if registry.NeedsShortTxns(ctx, d.opts.Store, keys) {
+		s.maxPuts = registry.MaxLeasePuts(keys)
 	}
 }
 

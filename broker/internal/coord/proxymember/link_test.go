@@ -149,12 +149,12 @@ func (l link) Range(ctx context.Context, r registry.RangeRequest) (res registry.
 	return res, errors.Join(err, l.pass(ctx))
 }
 
-func (l link) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
-	return l.relay(ctx, l.Store.Watch(ctx, prefix, from))
+func (l link) Watch(ctx context.Context, prefix string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
+	return l.relay(ctx, l.Store.Watch(ctx, prefix, from, hints...))
 }
 
-func (l link) WatchKey(ctx context.Context, key string, from int64) <-chan registry.WatchResponse {
-	return l.relay(ctx, l.Store.WatchKey(ctx, key, from))
+func (l link) WatchKey(ctx context.Context, key string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
+	return l.relay(ctx, l.Store.WatchKey(ctx, key, from, hints...))
 }
 
 func (l link) relay(ctx context.Context, in <-chan registry.WatchResponse) <-chan registry.WatchResponse {
@@ -191,8 +191,8 @@ func (l link) Revoke(ctx context.Context, id registry.LeaseID) error {
 	return l.Store.Revoke(ctx, id)
 }
 
-func (l link) KeepAlive(ctx context.Context, id registry.LeaseID) (registry.KeepAliver, error) {
-	k, err := l.Store.KeepAlive(ctx, id)
+func (l link) KeepAlive(ctx context.Context, id registry.LeaseID, hints ...registry.KeepAliveHints) (registry.KeepAliver, error) {
+	k, err := l.Store.KeepAlive(ctx, id, hints...)
 	return keepAliver{k, l.process}, err
 }
 

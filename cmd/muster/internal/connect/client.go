@@ -74,7 +74,18 @@ func (cl *Client) NewLimit(limit time.Duration) (context.Context, context.Cancel
 
 // WithClient opens the registry for f, and tells the user if its root looks wrong.
 func WithClient(ctx context.Context, c *cli.Command, f func(ctx context.Context, cl *Client) error) error {
-	return WithStore(ctx, c, func(ctx context.Context, cl *Client) error {
+	return Patience{}.WithClient(ctx, c, f)
+}
+
+// Patience says how a command waits for etcd at its start. The zero value is that of a tool.
+type Patience struct {
+	Unlimited bool              // see etcdclient.Options.Patient
+	Waiting   func(cause error) // see etcdclient.Options.Waiting
+}
+
+// WithClient is the function of that name, with this patience.
+func (p Patience) WithClient(ctx context.Context, c *cli.Command, f func(ctx context.Context, cl *Client) error) error {
+	return p.withStore(ctx, c, func(ctx context.Context, cl *Client) error {
 		empty, rootErr := cl.RootIsEmpty(ctx)
 		if empty {
 			output.Notice(c, "no cluster at --registry-root %s: use the same root as the daemons, or start one there", cl.Root)
@@ -110,6 +121,10 @@ func runsLong(c *cli.Command) bool {
 
 // WithStore is WithClient for a command that needs no cluster at the root.
 func WithStore(ctx context.Context, c *cli.Command, f func(ctx context.Context, cl *Client) error) error {
+	return Patience{}.withStore(ctx, c, f)
+}
+
+func (p Patience) withStore(ctx context.Context, c *cli.Command, f func(ctx context.Context, cl *Client) error) error {
 	log, err := output.Logger(c)
 	if err != nil {
 		return err
@@ -128,6 +143,8 @@ func WithStore(ctx context.Context, c *cli.Command, f func(ctx context.Context, 
 	}
 	o.Logger, o.FailFast = log, !runsLong(c)
 	o.DialTimeout = etcdclient.BriefDialTimeout
+	o.Patient = p.Unlimited
+	o.Waiting = p.Waiting
 	noticeExpiringProfile(c)
 	store, err := etcdclient.Open(ctx, o)
 	if err != nil {

@@ -1,7 +1,6 @@
 package settings
 
 import (
-	"context"
 	"log/slog"
 	"net"
 	"net/http"
@@ -16,7 +15,6 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/internal/base/logqueue"
 	"github.com/muster-io/muster/internal/base/monitor"
-	"github.com/muster-io/muster/internal/base/outwait"
 )
 
 // MemberHTTPFlag has no environment variable: that of the daemon may be set for both.
@@ -40,29 +38,30 @@ const UnreadyFlag = "unready-when-failing"
 // supervisor would restart a member that only waits for etcd.
 type MemberPages struct {
 	Close func()
+	// NoteWait tells /readyz why the command waits for etcd. It is nil without --http.
+	NoteWait func(cause error)
 
 	c       *cli.Command
 	log     *slog.Logger
 	current atomic.Pointer[http.Handler] // nil without --http
 }
 
-// ServeMemberPages serves the pages of a member that is starting, until Close. It returns a context
-// from which /readyz learns why the command waits for etcd.
-func ServeMemberPages(ctx context.Context, c *cli.Command) (context.Context, *MemberPages, error) {
+// ServeMemberPages serves the pages of a member that is starting, until Close.
+func ServeMemberPages(c *cli.Command) (*MemberPages, error) {
 	p := &MemberPages{c: c, Close: func() {}}
 	var err error
 	if p.log, err = output.Logger(c); err != nil {
-		return ctx, nil, err
+		return nil, err
 	}
 	ln, err := listenHTTP(c)
 	if ln == nil {
-		return ctx, p, err
+		return p, err
 	}
 	start := &member.Start{}
-	ctx = outwait.Listen(ctx, start.NoteWait)
+	p.NoteWait = start.NoteWait
 	p.current.Store(new(pagesOf(c, p.log, start.Endpoint())))
 	p.Close = monitor.Serve(ln, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { (*p.current.Load()).ServeHTTP(w, r) }), p.log)
-	return ctx, p, nil
+	return p, nil
 }
 
 // Show serves the health and the metrics of m, until hide brings back the pages of before.

@@ -16,7 +16,6 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
-	"github.com/muster-io/muster/internal/base/outwait"
 	"github.com/muster-io/muster/internal/base/pause"
 	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -67,7 +66,7 @@ type gaveUp struct{ error }
 
 // With is connect.WithClient for a command whose clients retry without end. The watch begins with the
 // connection to etcd.
-func With(ctx context.Context, c *cli.Command, topics []string, right string, f func(context.Context, *connect.Client, *Watch) error) error {
+func With(ctx context.Context, c *cli.Command, patience connect.Patience, topics []string, right string, f func(context.Context, *connect.Client, *Watch) error) error {
 	if c.Duration("timeout") < 0 {
 		return cmdline.WrongUse("--timeout %s: want 0 or more", c.Duration("timeout"))
 	}
@@ -76,16 +75,15 @@ func With(ctx context.Context, c *cli.Command, topics []string, right string, f 
 		return err
 	}
 	w := &Watch{c: c, topics: topics, right: right}
-	outwaits := outwait.Allowed(ctx) // etcd's client and the member then say what they wait for
-	if !outwaits {
+	if !patience.Unlimited { // otherwise etcd's client and the member say what they wait for
 		w.Follow(&Stage{})
 	}
 	ctx, stop := context.WithCancelCause(ctx)
 	var watching sync.WaitGroup
 	watching.Go(func() { stop(w.run(ctx, c.Duration("timeout"), log.Enabled(ctx, slog.LevelWarn))) })
-	err = connect.WithClient(ctx, c, func(ctx context.Context, cl *connect.Client) error {
+	err = patience.WithClient(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		cl.Log = slog.New(retryFilter{cl.Log.Handler(), w})
-		if !outwaits { // only the cause of a stage's wait needs the brokers
+		if !patience.Unlimited { // only the cause of a stage's wait needs the brokers
 			if err := w.readBrokers(ctx, cl); err != nil {
 				return err
 			}

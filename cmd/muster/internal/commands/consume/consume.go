@@ -24,7 +24,6 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/settings"
 	"github.com/muster-io/muster/cmd/muster/internal/waits"
 	"github.com/muster-io/muster/internal/base/outflow"
-	"github.com/muster-io/muster/internal/base/outwait"
 	"github.com/muster-io/muster/internal/group/strategy"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/rebalance/membership"
@@ -115,15 +114,13 @@ func consume(ctx context.Context, c *cli.Command) error {
 		}
 	}
 	topics := slices.Sorted(maps.Keys(cfg.Topics))
-	ctx, pages, err := settings.ServeMemberPages(ctx, c)
+	pages, err := settings.ServeMemberPages(c)
 	if err != nil {
 		return err
 	}
 	defer pages.Close()
-	if c.IsSet("group") && !watchesReading(c) {
-		ctx = outwait.Allow(ctx)
-	}
-	return waits.With(ctx, c, topics, "Read", func(ctx context.Context, cl *connect.Client, w *waits.Watch) error {
+	patience := connect.Patience{Unlimited: c.IsSet("group") && !watchesReading(c), Waiting: pages.NoteWait}
+	return waits.With(ctx, c, patience, topics, "Read", func(ctx context.Context, cl *connect.Client, w *waits.Watch) error {
 		if !watchesReading(c) && place == nil {
 			w.Follow(nil)
 		}

@@ -83,7 +83,7 @@ func produce(ctx context.Context, c *cli.Command) error {
 	if !t.idempotent {
 		options = append(options, kgo.DisableIdempotentWrite(), kgo.WithHooks(&repeatWarner{notice: copier.notice}))
 	}
-	return waits.With(ctx, c, topics, "Write", func(ctx context.Context, cl *connect.Client, w *waits.Watch) error {
+	return waits.With(ctx, c, connect.Patience{}, topics, "Write", func(ctx context.Context, cl *connect.Client, w *waits.Watch) error {
 		seeds, err := cl.Seeds(ctx)
 		if err != nil {
 			return err

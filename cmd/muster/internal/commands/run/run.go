@@ -16,7 +16,6 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
 	"github.com/muster-io/muster/cmd/muster/internal/settings"
-	"github.com/muster-io/muster/internal/base/outwait"
 	"github.com/muster-io/muster/rebalance/membership"
 	runner "github.com/muster-io/muster/rebalance/run"
 	"github.com/muster-io/muster/registry"
@@ -144,14 +143,14 @@ func runChildren(ctx context.Context, c *cli.Command) error {
 	if err := validate(cfg); err != nil {
 		return err
 	}
-	ctx, pages, err := settings.ServeMemberPages(ctx, c)
+	pages, err := settings.ServeMemberPages(c)
 	if err != nil {
 		return err
 	}
 	defer pages.Close()
 	defer children.ReapOrphans()()
-	ctx = outwait.Allow(ctx)
-	err = connect.WithClient(ctx, c, func(ctx context.Context, cl *connect.Client) error {
+	patience := connect.Patience{Unlimited: true, Waiting: pages.NoteWait}
+	err = patience.WithClient(ctx, c, func(ctx context.Context, cl *connect.Client) error {
 		if err := cl.RefuseShare(ctx, c, connect.ShareNoJoin, cfg.Membership.Group); err != nil {
 			return err
 		}
