@@ -199,7 +199,7 @@ func TestShareGroupMovesBetweenStores(t *testing.T) {
 		describe := &kmsg.ShareGroupDescribeRequest{Version: 1, GroupIDs: []string{"g"}}
 		before := string(a.ask(describe).AppendTo(nil))
 		move := func(store string) {
-			_, err := registry.ChangeTopicConfig(t.Context(), a.store, "", private.OffsetsTopic, false, func(settings map[string]string) error {
+			_, err := registry.ChangeTopicConfig(t.Context(), a.store, "", registry.OffsetsTopic, false, func(settings map[string]string) error {
 				settings[registry.SettingStore] = store
 				return nil
 			})

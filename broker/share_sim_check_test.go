@@ -12,7 +12,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/partition"
 	"github.com/muster-io/muster/broker/internal/share"
-	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/registry"
 )
 
 // A shareLedger has what the clients know about one partition. Its methods check each response against that.
@@ -47,7 +47,7 @@ type shareLogs [4]partition.Partition
 
 func (b *simBoot) shareLogs(number int32) (logs shareLogs) {
 	for n := range int32(3) {
-		logs[n], _ = b.daemon.state.Partition(private.ShareStateTopic, n) // nil after an error
+		logs[n], _ = b.daemon.state.Partition(registry.ShareStateTopic, n) // nil after an error
 	}
 	logs[3], _ = b.daemon.state.Partition("out", number)
 	return logs

@@ -16,8 +16,8 @@ import (
 	"github.com/muster-io/muster/broker/internal/share"
 	"github.com/muster-io/muster/broker/internal/storage"
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/registry"
 )
 
 // TestShareRandom runs producers and the members of a share group under random faults.
@@ -100,7 +100,7 @@ func (s *shareSim) randomDeliveries() {
 }
 
 func (s *shareSim) compactState() {
-	s.setTopic(private.ShareStateTopic, "segment.ms=1000", "min.cleanable.dirty.ratio=0.01")
+	s.setTopic(registry.ShareStateTopic, "segment.ms=1000", "min.cleanable.dirty.ratio=0.01")
 }
 
 // freeze stops a daemon's messages and syncs for a while. Its timers go on.

@@ -10,7 +10,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/muster-io/muster/internal/group/strategy"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -157,13 +156,13 @@ func assign(s Snapshot, consumers, stickyStreams int) (*Assignment, error) {
 	if l == nil {
 		return nil, fmt.Errorf("%w: its members times the sets of topics with different subscribers are more than %d", ErrTooCostly, consumers)
 	}
-	agreed := strategy.Of(Agree(s.Members))
+	agreed := strategyOf(Agree(s.Members))
 	switch agreed.Rule {
-	case strategy.Slices:
+	case ruleSlices:
 		return l.divideByRange(agreed), nil
-	case strategy.Turns:
+	case ruleTurns:
 		return l.divideByTurns()
-	case strategy.Target:
+	case ruleTarget:
 		return l.divideByTarget(s, stickyStreams)
 	}
 	return nil, fmt.Errorf("strategy %s has no rule", agreed.Name)

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/rebalance/internal/javaregexp"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -82,7 +83,7 @@ func TestLimitsOfAnAssignment(t *testing.T) {
 func TestFilterSize(t *testing.T) {
 	for text, want := range map[string]int{
 		`orders\..*`: 10, `[a-z]{100}`: 100, `(ab{10}){10}`: 110, `\(\{9\}[)]{20}`: 24, `(?=a){0}`: 8, `(`: 1,
-		`((a{2000000000}){2000000000}){2000000000}`: maxFilterSize + 1, strings.Repeat("a", 2*maxRegexp): maxRegexp,
+		`((a{2000000000}){2000000000}){2000000000}`: maxFilterSize + 1, strings.Repeat("a", 2*javaregexp.MaxLength): javaregexp.MaxLength,
 	} {
 		if got := filterSize(text); got != want {
 			t.Errorf("%.50s: %d, want %d", text, got, want)

@@ -23,7 +23,7 @@
 // # The rebalance
 //
 // After each change, every member runs the nine steps of Kafka 0.8 for itself (Member.divide). [Assign] runs
-// the first seven (lineup.divideByRange), or another row of the table in internal/group/strategy.
+// the first seven (lineup.divideByRange), or another row of the table in strategy_table.go.
 //
 //  1. Take each topic that the member consumes (lineup.divideByRange).
 //  2. List the topic's partitions (newLineup).

@@ -9,6 +9,7 @@ import (
 
 	"github.com/dlclark/regexp2/v2"
 
+	"github.com/muster-io/muster/rebalance/internal/javaregexp"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -54,7 +55,7 @@ func ParseFilter(pattern, text string, excludeInternal bool) (*Filter, error) {
 // names. Most expressions need no backtracking. For those it uses package regexp, which runs in
 // linear time and needs no timeout.
 func compileJava(regex string) (match func(topic string) (bool, error), backtracks bool, err error) {
-	translated, linear, err := javaRegexp(regex)
+	translated, linear, err := javaregexp.Translate(regex)
 	if err != nil {
 		return nil, false, err
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-io/muster/rebalance/internal/javaregexp"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -64,9 +65,9 @@ func hasFilter(rec registry.ConsumerRecord) bool {
 // approximate length with repetitions such as a{3} written out. It stops counting just above
 // maxFilterSize.
 func filterSize(text string) int {
-	translated, _, err := javaRegexp(filterRegex(text))
+	translated, _, err := javaregexp.Translate(filterRegex(text))
 	if err != nil {
-		return min(len(text), maxRegexp)
+		return min(len(text), javaregexp.MaxLength)
 	}
 	sizes, closed := []int64{0}, int64(0) // sizes of the open parenthesized groups, and of the last closed one
 	for _, token := range translationToken.FindAllString(translated, -1) {
@@ -79,7 +80,7 @@ func filterSize(text string) int {
 			closed, sizes = max(sizes[len(sizes)-1], 1), sizes[:len(sizes)-1]
 			size = closed
 		case '{':
-			n, _ := strconv.ParseInt(strings.Trim(token, "{}"), 10, 32) // javaRegexp has checked the number
+			n, _ := strconv.ParseInt(strings.Trim(token, "{}"), 10, 32) // javaregexp.Translate has checked the number
 			size = closed * max(n-1, 0)
 		}
 		sizes[len(sizes)-1] = min(sizes[len(sizes)-1]+size, maxFilterSize+1)
@@ -87,7 +88,7 @@ func filterSize(text string) int {
 	return max(int(sizes[0]), len(text))
 }
 
-// translationToken matches one token of an expression that javaRegexp has translated. It can be
+// translationToken matches one token of an expression that javaregexp.Translate has translated. It can be
 // this simple because such an expression has no literal brackets, and a count such as {3}
 // always follows a parenthesized group.
 var translationToken = regexp.MustCompile(`\(\?:|\[[^]]*]|\{\d+}|\\x..|.`)

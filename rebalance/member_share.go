@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/group/history"
-	"github.com/muster-io/muster/internal/group/strategy"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -197,7 +196,7 @@ func (m *Member) divide(now time.Duration) []Action {
 		assignment, err = Assign(*s)
 	}
 	if err != nil && m.off.Refusal {
-		assignment, err = newLineup(*s).divideByRange(strategy.Of(StrategyRangeNumeric)), nil
+		assignment, err = newLineup(*s).divideByRange(strategyOf(StrategyRangeNumeric)), nil
 	}
 	if err != nil {
 		m.frozen = true

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/muster-io/muster/internal/group/placement"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -435,7 +434,7 @@ func (r *Reader) ask(x *expansion, names []string) error {
 // isShareState reports whether e is the internal topic of share groups. A Filter cannot tell,
 // because an ordinary topic from an earlier version may have its name.
 func (r *Reader) isShareState(e *topicEntry) bool {
-	if e.name != private.ShareStateTopic {
+	if e.name != registry.ShareStateTopic {
 		return false
 	}
 	_, rec, _, err := r.root.ParseTopic(e.kv)

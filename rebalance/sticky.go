@@ -8,8 +8,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-
-	"github.com/muster-io/muster/internal/group/strategy"
 )
 
 // Current reports whether the stored assignment t still fits the group in a snapshot. It must
@@ -189,7 +187,7 @@ func newSticky(l *lineup, s Snapshot) *sticky {
 	}
 	was := previous{target: s.Target, members: l.follow(s.Target), incarnations: s.Incarnations}
 	if !slices.ContainsFunc(was.members, func(now int32) bool { return now >= 0 }) {
-		was.target = &Target{Assignment: l.divideByRange(strategy.Of(StrategyRange)), Incarnations: s.Incarnations}
+		was.target = &Target{Assignment: l.divideByRange(strategyOf(StrategyRange)), Incarnations: s.Incarnations}
 		was.members = l.follow(was.target)
 	}
 	pairOf := make([]int32, len(l.ids)) // scratch for addClass: member -> 1 + its index in stickyClass.pairs

@@ -3,8 +3,6 @@ package rebalance
 import (
 	"slices"
 	"strings"
-
-	"github.com/muster-io/muster/internal/group/strategy"
 )
 
 // Strategies that a group can agree on.
@@ -25,11 +23,11 @@ const (
 )
 
 // Known reports whether name is one of the Strategy constants.
-func Known(name string) bool { return strategy.Of(name) != strategy.Row{} }
+func Known(name string) bool { return strategyOf(name) != strategyRow{} }
 
 // followsTarget reports whether the members agree on a strategy whose assignment is stored.
 func followsTarget(members []MemberInfo) bool {
-	return strategy.Of(Agree(members)).Rule == strategy.Target
+	return strategyOf(Agree(members)).Rule == ruleTarget
 }
 
 // Agree returns the group's assignment strategy. It goes through the preferences of the member

@@ -1,7 +1,5 @@
 package rebalance
 
-import "github.com/muster-io/muster/internal/group/strategy"
-
 // divideByRange is the rebalancing algorithm of Kafka's documentation, for all consumers of the group at once:
 //
 //  1. For each topic T:
@@ -14,7 +12,7 @@ import "github.com/muster-io/muster/internal/group/strategy"
 //
 // The first size(PT) mod size(CG) threads each get one more partition; the documentation
 // leaves that open. With range-numeric, PT is sorted only by number.
-func (l *lineup) divideByRange(s strategy.Row) *Assignment {
+func (l *lineup) divideByRange(s strategyRow) *Assignment {
 	for _, class := range l.classes {
 		// The topics of a class have the same subscribers, so steps 3 and 5 serve them all. Threads
 		// beyond the partitions of the largest topic would get nothing.

@@ -4,7 +4,6 @@ import (
 	"maps"
 	"testing"
 
-	"github.com/muster-io/muster/internal/group/strategy"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -18,7 +17,7 @@ func TestRowsOfStrategiesAreTrue(t *testing.T) {
 		}
 	}
 	both := map[string]int32{"t": 1, "u": 1}
-	for _, name := range strategy.Names() {
+	for _, name := range rebalance.Strategies() {
 		t.Run(name, func(t *testing.T) {
 			divide := func(topology rebalance.Topology, subscriptionOfB map[string]int32) (*rebalance.Assignment, error) {
 				return rebalance.Assign(rebalance.Snapshot{Topology: topology, Members: []rebalance.MemberInfo{
@@ -41,14 +40,14 @@ func TestRowsOfStrategiesAreTrue(t *testing.T) {
 			otherHomes := numbers("u", 3)
 			otherHomes[0].Home = 2
 
-			found := strategy.Row{Name: name, Rule: strategy.Of(name).Rule}
+			found := rebalance.StrategyRow{Name: name, Rule: rebalance.StrategyOf(name).Rule}
 			for size := range 8 {
 				found.SpansTopics = found.SpansTopics || !maps.Equal(plain, ownersInU(numbers("t", size), numbers("u", 3)))
 			}
-			found.ByHome = found.Rule == strategy.Slices && !maps.Equal(plain, ownersInU(nil, otherHomes))
+			found.ByHome = found.Rule == rebalance.RuleSlices && !maps.Equal(plain, ownersInU(nil, otherHomes))
 			_, err := divide(rebalance.Topology{"t": numbers("t", 3), "u": numbers("u", 3)}, map[string]int32{"t": 2})
 			found.MayRefuse = err != nil
-			if row := strategy.Of(name); row != found {
+			if row := rebalance.StrategyOf(name); row != found {
 				t.Errorf("the row is %+v, but the assignments show %+v", row, found)
 			}
 		})

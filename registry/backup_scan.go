@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/muster-io/muster/internal/layout"
 )
 
 // scanBackup calls emit for each key that belongs into a backup, in order, and returns the header.
@@ -26,11 +24,11 @@ func scanBackup(ctx context.Context, st Store, root Root, emit func(KV) error) (
 		newCursor(st, RangeRequest{Key: root.Key(zooKeeperNodes), Revision: h.Revision, KeysOnly: true}),
 	}
 	stats := newCursor(st, RangeRequest{Key: root.Key(zooKeeperStats), Revision: h.Revision, KeysOnly: true})
-	enrollments, _, err := List(ctx, st, root.Key(layout.Enrollments), h.Revision)
+	enrollments, _, err := List(ctx, st, root.Key(EnrollmentsPath), h.Revision)
 	if err != nil {
 		return fail(err)
 	}
-	shared := !slices.ContainsFunc(enrollments, func(kv KV) bool { return layout.MayEmbedEtcd(kv.Value) })
+	shared := !slices.ContainsFunc(enrollments, func(kv KV) bool { return MayEmbedEtcd(kv.Value) })
 	for {
 		kv, ok, err := all.next(ctx)
 		foreign := false
@@ -74,15 +72,15 @@ const zooKeeperStats, zooKeeperNodes = "/zookeeper/stats/", "/zookeeper/nodes/"
 // isForeign reports whether kv belongs to another program. stats is a cursor of the ZooKeeper metadata, so the
 // calls must be in key order.
 func isForeign(ctx context.Context, root Root, kv KV, stats *cursor) (bool, error) {
-	if !layout.MayBeForeign(root, kv.Key) {
+	if !MayBeForeign(root, kv.Key) {
 		return false, nil
 	}
-	c := layout.Candidate{Key: kv.Key, Value: kv.Value, Created: kv.CreateRevision}
+	c := ForeignCandidate{Key: kv.Key, Value: kv.Value, Created: kv.CreateRevision}
 	stat, found, err := stats.find(ctx, stats.request.Key+strings.TrimPrefix(kv.Key, root.Prefix()))
 	if found {
 		c.Described = stat.ModRevision
 	}
-	return layout.IsForeign(root, c), err
+	return IsForeign(root, c), err
 }
 
 // isStaleStat reports whether kv is ZooKeeper metadata that is left over from an earlier node with

@@ -7,8 +7,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-
-	"github.com/muster-io/muster/internal/kafka/private"
 )
 
 // The topic setting that says where the records of __consumer_offsets are stored, and its
@@ -28,8 +26,6 @@ const FormatTransactions = 3
 // FormatShareGroups is the lowest BrokerRecord.Format of a daemon that supports share groups.
 const FormatShareGroups = 4
 
-const offsetsTopic = private.OffsetsTopic
-
 // Coordination is the prefix of the records that coordinators store in etcd.
 func (r Root) Coordination() string { return r.Key("/coordination/") }
 
@@ -37,7 +33,7 @@ func (r Root) Coordination() string { return r.Key("/coordination/") }
 // A restore drops those: with an older epoch or transaction number, a coordinator would admit fenced
 // producers and end the wrong transaction.
 func (r Root) OfTransaction(key string) bool {
-	rest, ok := strings.CutPrefix(key, r.Coordination()+offsetsTopic+"/")
+	rest, ok := strings.CutPrefix(key, r.Coordination()+OffsetsTopic+"/")
 	parts := strings.SplitN(rest, "/", 4) // partition, group, kind, name
 	return ok && len(parts) == 4 && (parts[2] == "pending" || parts[2] == "transactions")
 }
@@ -77,8 +73,8 @@ func checkStore(ctx context.Context, st Store, root Root, topic string, before, 
 	switch {
 	case !set || store == before[SettingStore]:
 		return nil
-	case topic != offsetsTopic:
-		return fmt.Errorf("%w %q: only %s has it; the records of other topics are on the disk of their leader", ErrTopicConfig, SettingStore, offsetsTopic)
+	case topic != OffsetsTopic:
+		return fmt.Errorf("%w %q: only %s has it; the records of other topics are on the disk of their leader", ErrTopicConfig, SettingStore, OffsetsTopic)
 	case !storeIsEtcd(after):
 		return nil
 	}

@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
-
-	"github.com/muster-io/muster/internal/layout"
 )
 
 // Kind is the type of a key, as its path shows it.
@@ -141,15 +139,15 @@ func (p *Location) consumers(parts []string) {
 }
 
 func (p *Location) ofGroup(parts []string) {
-	row := layout.OfPath(parts)
+	row := layoutOfPath(parts)
 	if row.Name == "" {
 		return
 	}
 	p.Kind = Kind(row.Kind)
 	switch row.Shape {
-	case layout.PerMember:
+	case ShapePerMember:
 		p.Member = p.name(parts[1])
-	case layout.PerPartition:
+	case ShapePerPartition:
 		p.Topic = p.name(parts[1])
 		home, number, err := parsePartitionName(parts[2])
 		p.fail(err)

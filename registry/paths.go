@@ -7,8 +7,6 @@ import (
 	"log/slog"
 	"strconv"
 	"strings"
-
-	"github.com/muster-io/muster/internal/layout"
 )
 
 // Root is the common prefix of a registry's keys, without a trailing slash: "" for the whole
@@ -221,7 +219,7 @@ func (g GroupPaths) Since() string { return g.base + "/since" }
 // ParsePartition returns the partition that an owner, offset or reset key of the group names.
 func (g GroupPaths) ParsePartition(key string) (Partition, error) {
 	p := g.locate(key)
-	if p.Problem == nil && layout.OfKind(p.Kind).Shape != layout.PerPartition {
+	if p.Problem == nil && p.Kind.Layout().Shape != ShapePerPartition {
 		return Partition{}, fmt.Errorf("key %s names no partition of the group", key)
 	}
 	return p.Partition, p.Problem

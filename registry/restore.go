@@ -11,8 +11,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-
-	"github.com/muster-io/muster/internal/layout"
 )
 
 // Restored returns the key that holds the time at which the registry was last restored from a
@@ -225,12 +223,12 @@ func (b *backup) mayStay(root Root, kv KV) bool {
 		return true
 	}
 	kind := root.Locate(kv.Key).Kind
-	switch row := layout.OfKind(kind); {
-	case row.Lifetime == layout.OfMember: // consumers register as soon as etcd answers
+	switch row := kind.Layout(); {
+	case row.Lifetime == LifetimeOfMember: // consumers register as soon as etcd answers
 		return kv.Lease != 0
 	case row.Early:
 		return true
-	case layout.MayBeForeign(root, kv.Key):
+	case MayBeForeign(root, kv.Key):
 		// A cluster under the backup's own root blocks the restore: the user probably meant to restore there, and
 		// forgot --registry-root. So does a key in place of a node, whose metadata would show it at the ZooKeeper port.
 		_, isNode := b.values[zooKeeperStats+kv.Key[1:]]

@@ -133,7 +133,7 @@ func ValidateTopicDefaults(config map[string]string) error {
 		return err
 	}
 	if _, set := config[SettingStore]; set {
-		return fmt.Errorf("%w %q: it has no default; set it on %s", ErrTopicConfig, SettingStore, offsetsTopic)
+		return fmt.Errorf("%w %q: it has no default; set it on %s", ErrTopicConfig, SettingStore, OffsetsTopic)
 	}
 	for _, name := range slices.Sorted(maps.Keys(config)) {
 		if s, _ := LookupTopicSetting(name); s.unmet != "" && s.normalize(config[name]) != s.Default {

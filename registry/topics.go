@@ -8,8 +8,6 @@ import (
 	"strings"
 
 	"github.com/google/uuid"
-
-	"github.com/muster-io/muster/internal/kafka/private"
 )
 
 // MaxPartitions is the most partitions that a topic may have. They are all listed in one
@@ -43,10 +41,17 @@ type TopicSpec struct {
 	ID uuid.UUID
 }
 
+// OffsetsTopic stores the offsets and the records of groups. Each group maps to one of its
+// partitions, whose leader is the group's coordinator.
+const OffsetsTopic = "__consumer_offsets"
+
+// ShareStateTopic stores which records each share group has finished. Each daemon has a partition.
+const ShareStateTopic = "__share_group_state"
+
 // InternalTopic reports whether Kafka keeps its own state in the topic. Such a topic is
 // marked as internal for clients, and cannot be deleted.
 func InternalTopic(name string) bool {
-	return name == private.OffsetsTopic || name == "__transaction_state"
+	return name == OffsetsTopic || name == "__transaction_state"
 }
 
 // ShareStateTopicID is the id of __share_group_state in every cluster. Earlier versions did not
@@ -55,7 +60,7 @@ const ShareStateTopicID = "5d1c7a0e-9b32-4f68-a4d7-6c0932e1b85f"
 
 // IsInternal is like [InternalTopic], and also knows the state topic of share groups.
 func IsInternal(name string, id uuid.UUID) bool {
-	return InternalTopic(name) || name == private.ShareStateTopic && id.String() == ShareStateTopicID
+	return InternalTopic(name) || name == ShareStateTopic && id.String() == ShareStateTopicID
 }
 
 // LiveBrokers reads the broker records. Those that cannot be parsed are left out
@@ -143,7 +148,7 @@ func checkSpec(spec TopicSpec, brokers []int32) error {
 	switch {
 	case spec.Partitions < 1 || spec.Partitions > MaxPartitions:
 		return fmt.Errorf("%w, not %d", ErrPartitions, spec.Partitions)
-	case spec.NoLog && spec.Name == private.OffsetsTopic:
+	case spec.NoLog && spec.Name == OffsetsTopic:
 		return fmt.Errorf("%w: the offsets of groups need a log", ErrTopicConfig)
 	case spec.NoLog:
 		return nil

@@ -6,8 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-
-	"github.com/muster-io/muster/internal/layout"
 )
 
 // ErrInternalTopic means that a topic cannot be deleted because Kafka keeps its own state in
@@ -286,9 +284,9 @@ func (w *deletion) emptyGroups(ctx context.Context, guard Cond) (bool, error) {
 	}
 	touched := make([]bool, len(groups))
 	current := true
-	for _, row := range layout.Rows() {
+	for _, row := range layouts {
 		kept := Kind(row.Kind) == KindOffset && w.OffsetsKept
-		if row.Shape != layout.PerPartition || kept {
+		if row.Shape != ShapePerPartition || kept {
 			continue
 		}
 		total := cmp.Or(map[Kind]*int64{KindOwner: &w.Owners, KindOffset: &w.Offsets}[Kind(row.Kind)], new(int64))

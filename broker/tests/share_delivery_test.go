@@ -24,7 +24,6 @@ import (
 	"github.com/muster-io/muster/broker/internal/reqtest"
 	"github.com/muster-io/muster/broker/internal/share"
 	"github.com/muster-io/muster/internal/access"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/race"
 	"github.com/muster-io/muster/internal/testkit/soak"
@@ -54,24 +53,24 @@ func TestShareStateTopicMayBeAnOrdinaryOne(t *testing.T) {
 	t.Parallel()
 	d := daemontest.Start(t, config(t))
 	st, s, k := openStore(t, d), dial(t, d), producer(t, d)
-	s.until(&kmsg.MetadataRequest{Version: 4, AllowAutoTopicCreation: true, Topics: []kmsg.MetadataRequestTopic{{Topic: new(private.ShareStateTopic)}}}, kerr.UnknownTopicOrPartition)
+	s.until(&kmsg.MetadataRequest{Version: 4, AllowAutoTopicCreation: true, Topics: []kmsg.MetadataRequestTopic{{Topic: new(registry.ShareStateTopic)}}}, kerr.UnknownTopicOrPartition)
 	id := create(t, st, "t", 1, 1).ID()
-	create(t, st, private.ShareStateTopic, 1, 1)
-	produce(t, k, private.ShareStateTopic, 0, "a compacted topic would refuse a record without a key")
+	create(t, st, registry.ShareStateTopic, 1, 1)
+	produce(t, k, registry.ShareStateTopic, 0, "a compacted topic would refuse a record without a key")
 	refused := s.until(initializeShares("g", id, 1), kerr.CoordinatorNotAvailable).(*kmsg.InitializeShareGroupStateResponse)
 	if message := refused.Topics[0].Partitions[0].ErrorMessage; message == nil || !strings.Contains(*message, "ordinary topic") {
 		t.Errorf("the refusal does not name its cause: %+v", refused)
 	}
 
-	deleteTopic(t, st, private.ShareStateTopic)
+	deleteTopic(t, st, registry.ShareStateTopic)
 	s.until(initializeShares("g", id, 1), nil)
-	if _, err := registry.DeleteTopic(t.Context(), st, "", private.ShareStateTopic, registry.DeleteOptions{}); !errors.Is(err, registry.ErrInternalTopic) {
+	if _, err := registry.DeleteTopic(t.Context(), st, "", registry.ShareStateTopic, registry.DeleteOptions{}); !errors.Is(err, registry.ErrInternalTopic) {
 		t.Errorf("deleting the internal topic: %v", err)
 	}
-	s.until(reqtest.Usual(kmsg.Produce, 9, reqtest.Target{Topic: private.ShareStateTopic}), kerr.InvalidTopicException)
-	put(t, st, registry.Root("").TopicConfig(private.ShareStateTopic), `{"version":1,"config":{"cleanup.policy":"delete"}}`)
+	s.until(reqtest.Usual(kmsg.Produce, 9, reqtest.Target{Topic: registry.ShareStateTopic}), kerr.InvalidTopicException)
+	put(t, st, registry.Root("").TopicConfig(registry.ShareStateTopic), `{"version":1,"config":{"cleanup.policy":"delete"}}`)
 	described := s.until(&kmsg.DescribeConfigsRequest{Version: 4, Resources: []kmsg.DescribeConfigsRequestResource{{
-		ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: private.ShareStateTopic, ConfigNames: []string{"cleanup.policy"}}}}, nil)
+		ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: registry.ShareStateTopic, ConfigNames: []string{"cleanup.policy"}}}}, nil)
 	if policy := *described.(*kmsg.DescribeConfigsResponse).Resources[0].Configs[0].Value; policy != "compact" {
 		t.Errorf("the internal topic has the policy %s", policy)
 	}

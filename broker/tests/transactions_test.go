@@ -20,7 +20,6 @@ import (
 	"github.com/muster-io/muster/broker/internal/api"
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/testkit/anyreq"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/restoretest"
@@ -219,7 +218,7 @@ func TestTransactionMovesToEtcdButIsNotRestored(t *testing.T) {
 	cfg := config(t)
 	c, st := startTransactional(t, cfg)
 	c.until(c.offset("orders", 10), nil)
-	_, err := registry.ChangeTopicConfig(t.Context(), st, "", private.OffsetsTopic, false, func(settings map[string]string) error {
+	_, err := registry.ChangeTopicConfig(t.Context(), st, "", registry.OffsetsTopic, false, func(settings map[string]string) error {
 		settings[registry.SettingStore] = registry.StoreEtcd
 		return nil
 	})
@@ -290,7 +289,7 @@ func TestOffsetsOfATransactionNeedNotFitASegment(t *testing.T) {
 	cfg.OffsetMetadataMaxBytes = 10_000
 	d := daemontest.Start(t, cfg)
 	st := openStore(t, d)
-	must(t, createTopic(t, st, registry.TopicSpec{Name: private.OffsetsTopic, Partitions: 1, ReplicationFactor: 1, Config: map[string]string{"segment.bytes": "1048576"}}))
+	must(t, createTopic(t, st, registry.TopicSpec{Name: registry.OffsetsTopic, Partitions: 1, ReplicationFactor: 1, Config: map[string]string{"segment.bytes": "1048576"}}))
 	create(t, st, "orders", 1, 1)
 	shown(t, d, "orders")
 	c, metadata := dial(t, d).transactional("tx"), strings.Repeat("m", 10_000)
@@ -359,7 +358,7 @@ func TestOffsetDeleteOfARepeatedPartition(t *testing.T) {
 	c.until(&kmsg.OffsetDeleteRequest{Group: "g",
 		Topics: []kmsg.OffsetDeleteRequestTopic{{Topic: "orders", Partitions: make([]kmsg.OffsetDeleteRequestTopicPartition, 1000)}}}, nil)
 	resp := c.until(&kmsg.ListOffsetsRequest{Version: 1, ReplicaID: -1,
-		Topics: []kmsg.ListOffsetsRequestTopic{{Topic: private.OffsetsTopic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: -1}}}}}, nil)
+		Topics: []kmsg.ListOffsetsRequestTopic{{Topic: registry.OffsetsTopic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: -1}}}}}, nil)
 	if end := resp.(*kmsg.ListOffsetsResponse).Topics[0].Partitions[0].Offset; end > 10 {
 		t.Errorf("the offsets topic has %d records", end)
 	}

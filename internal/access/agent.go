@@ -4,7 +4,6 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/muster-io/muster/internal/layout"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -28,7 +27,7 @@ func (t *Table) checkAgentWrite(c Client, op registry.Op) error {
 	if op.Kind != registry.OpPut || !below || name == "" || strings.Contains(name, "/") || !c.OwnsLease(op.Lease) {
 		return errAgentWrite
 	}
-	return CheckSize(op, layout.SmallValue)
+	return CheckSize(op, registry.SmallValue)
 }
 
 // CheckAgent returns nil if c may report the deaths of a group's members, or with "" those of at least

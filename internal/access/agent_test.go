@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/internal/layout"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -28,7 +27,7 @@ func TestNothingWidensAnAgent(t *testing.T) {
 		t.Error("a worker may pose as an agent")
 	}
 	for _, op := range []registry.Op{registry.Put(key, nil, 0), registry.Put(key, nil, worker.NewLease(time.Hour)), registry.Put(key+"/b", nil, own),
-		registry.Put(key, make([]byte, layout.SmallValue+1), own), registry.Delete(key), registry.Put("/consumers/g/offsets/t/1-0", []byte("0"), 0),
+		registry.Put(key, make([]byte, registry.SmallValue+1), own), registry.Delete(key), registry.Put("/consumers/g/offsets/t/1-0", []byte("0"), 0),
 		registry.Put("/cluster/committers/g/a", nil, own)} {
 		if table.CheckWrite(c, op) == nil {
 			t.Errorf("an agent may write %s", op.Key)

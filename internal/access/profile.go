@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-io/muster/internal/layout"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -155,19 +154,19 @@ func (t *Table) CheckWrite(c Client, op registry.Op) error {
 		return t.checkAgentWrite(c, op)
 	}
 	at, put := t.root.Locate(op.Key), op.Kind == registry.OpPut
-	row := layout.OfKind(at.Kind)
-	tooLarge := CheckSize(op, cmp.Or(row.ProfileLimit, layout.SmallValue))
+	row := at.Kind.Layout()
+	tooLarge := CheckSize(op, cmp.Or(row.ProfileLimit, registry.SmallValue))
 	if group, ok := t.groupBelow(committersPath, op.Key); ok && put && c.OwnsLease(op.Lease) {
 		return cmp.Or(t.need(c, Read, Group(group)), tooLarge)
 	}
 	if group, ok := t.groupBelow(keptPath, op.Key); ok && put && op.Lease == 0 {
-		return cmp.Or(t.need(c, Read, Group(group)), CheckSize(op, layout.OfKind(registry.KindOffset).ProfileLimit))
+		return cmp.Or(t.need(c, Read, Group(group)), CheckSize(op, registry.KindOffset.Layout().ProfileLimit))
 	}
 	if group, ok := t.groupBelow(wantedPath, op.Key); ok && !op.Prefix && op.Lease == 0 {
 		return cmp.Or(t.need(c, Read, Group(group)), tooLarge)
 	}
 	if group, ok := t.groupBelow(startsPath, op.Key); ok && put && op.Lease == 0 {
-		return cmp.Or(t.need(c, Read, Group(group)), CheckSize(op, layout.OfKind(registry.KindOffset).ProfileLimit))
+		return cmp.Or(t.need(c, Read, Group(group)), CheckSize(op, registry.KindOffset.Layout().ProfileLimit))
 	}
 	prefix := t.root.Group(at.Group).Prefix()
 	wholeGroup := op.Prefix && op.Key == prefix
@@ -179,7 +178,7 @@ func (t *Table) CheckWrite(c Client, op registry.Op) error {
 		return ErrNeedsSuper
 	}
 	right, leaseFits := Read, op.Lease == 0
-	if row.Lifetime == layout.OfMember {
+	if row.Lifetime == registry.LifetimeOfMember {
 		leaseFits = !put || c.ownsSession(op.Lease)
 	}
 	if at.Kind == registry.KindOffset && !put {
@@ -194,7 +193,7 @@ func (t *Table) CheckWrite(c Client, op registry.Op) error {
 		return tooLarge
 	case put && at.Kind == registry.KindMember:
 		return t.checkSubscription(c, op)
-	case row.Shape == layout.PerPartition:
+	case row.Shape == registry.ShapePerPartition:
 		return t.need(c, Read, Topic(at.Topic))
 	}
 	return nil

@@ -18,14 +18,12 @@ import (
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/internal/kafka/private"
-	"github.com/muster-io/muster/internal/layout"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
 
 // Prefix returns the prefix of the keys in which daemons enroll.
-func Prefix(root registry.Root) string { return root.Key(layout.Enrollments) }
+func Prefix(root registry.Root) string { return root.Key(registry.EnrollmentsPath) }
 
 func key(root registry.Root, id int32) string { return Prefix(root) + strconv.Itoa(int(id)) }
 
@@ -46,7 +44,7 @@ type Enrollment struct {
 	KnowsTopicMarks bool `json:"knows_topic_marks,omitempty"`
 	// ConfirmsAccess means that the daemon has a Confirmation while it serves by the users and ACLs.
 	ConfirmsAccess bool `json:"confirms_access,omitempty"`
-	// ExternalEtcd means that the daemon embeds no etcd; see layout.MayEmbedEtcd.
+	// ExternalEtcd means that the daemon embeds no etcd; see registry.MayEmbedEtcd.
 	ExternalEtcd bool `json:"external_etcd,omitempty"`
 }
 
@@ -101,7 +99,7 @@ func Prefixes(root registry.Root) []string {
 // Needs reports whether Parse uses a key. It uses few of those below the topics.
 func Needs(root registry.Root, key string) bool {
 	at := root.Locate(key)
-	return at.Kind == registry.KindBroker || at.Kind == registry.KindTopic || at.Kind == registry.KindState && at.Topic == private.OffsetsTopic ||
+	return at.Kind == registry.KindBroker || at.Kind == registry.KindTopic || at.Kind == registry.KindState && at.Topic == registry.OffsetsTopic ||
 		strings.HasPrefix(key, Prefix(root))
 }
 
@@ -180,11 +178,11 @@ func Parse(root registry.Root, kvs []registry.KV, old *keys.Topics) *Map {
 			if _, rec, err := root.ParseBroker(kv); err == nil {
 				m.Registered[at.Broker] = rec
 			}
-		case at.Kind == registry.KindState && at.Topic == private.OffsetsTopic:
+		case at.Kind == registry.KindState && at.Topic == registry.OffsetsTopic:
 			if _, _, state, _, err := root.ParsePartitionState(kv); err == nil {
 				states[at.Partition.Number] = state
 			}
-		case at.Kind == registry.KindTopic && at.Topic == private.OffsetsTopic:
+		case at.Kind == registry.KindTopic && at.Topic == registry.OffsetsTopic:
 			_, rec, _, _ := root.ParseTopic(kv)
 			withGroups = min(rec.GroupPartitions(), int32(len(rec.Partitions)))
 		default:
@@ -227,7 +225,7 @@ func (m *Map) addPartitions(states map[int32]registry.PartitionState, withGroups
 		}
 		for number, leader := range homes {
 			state, known := states[number]
-			ofOffsets := topic == private.OffsetsTopic
+			ofOffsets := topic == registry.OffsetsTopic
 			if ofOffsets && known {
 				leader = state.Leader
 			}

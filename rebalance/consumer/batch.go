@@ -7,7 +7,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/rebalance/internal/rawfetch"
-	"github.com/muster-io/muster/rebalance/internal/reporting"
+	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -121,7 +121,7 @@ func (o *delivery) awaitRoom(limit int, fetch uint64, timeout <-chan time.Time) 
 		}
 		select {
 		case <-room:
-		case <-time.After(reporting.Patience):
+		case <-time.After(membership.WarnAfter):
 			o.warnIfFull(limit)
 		case <-timeout:
 			return wait

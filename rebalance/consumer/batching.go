@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/agent/deathwatch"
-	"github.com/muster-io/muster/internal/batchexec"
 	"github.com/muster-io/muster/rebalance/internal/registration"
+	"github.com/muster-io/muster/rebalance/membership"
 )
 
 // Batching says when [NewBatch] delivers a batch: as soon as it reaches one of these limits.
@@ -23,7 +23,21 @@ type Batching struct {
 	// Wait is how long the first record of a batch waits for more. Zero means 1 s.
 	Wait time.Duration
 	// Gate serves muster consume --exec, and may change in any release. Other programs leave it nil.
-	Gate batchexec.Gate
+	Gate Gate
+}
+
+// A Gate is not for users. It stands between a consumer's batches and the handler of muster consume --exec. That
+// handler's work can outlive the process, so a consumer with a Gate is watched only together with its descendants.
+//
+// A partition that waits for a free stream does not count as blocked, so only the log says "the handler is slow".
+type Gate interface {
+	// Admit waits until the handler may take a batch, and returns how many of its records. The
+	// consumer calls done after the handler. Admit returns 0 and nil if the ownership starts no more batches.
+	Admit(o *membership.Ownership, records int) (admitted int, done func())
+	// Isolates reports whether a record with that value must be a batch of its own.
+	Isolates(value []byte) bool
+	// StopLimit returns how long a stop may take before the consumer reports its partitions as lost.
+	StopLimit() time.Duration
 }
 
 // NewBatch is like [New], but passes the records to h in batches. A batch has at least one record,

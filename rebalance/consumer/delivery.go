@@ -8,7 +8,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/muster-io/muster/internal/batchexec"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/rebalance/internal/turns"
@@ -307,7 +306,7 @@ func (d *driver) finished(t *ticket, err error) bool {
 	case err == nil:
 		t.end(true)
 		return true
-	case errors.Is(err, errNotTaken), errors.Is(err, batchexec.ErrNotStarted):
+	case errors.Is(err, errNotTaken), errors.Is(err, membership.ErrNotStarted):
 		// Nobody took the record, and the partition is being released.
 	case errors.Is(err, ErrStop):
 		o.fail()

@@ -11,12 +11,12 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/agent/deathwatch"
+	"github.com/muster-io/muster/internal/base/logqueue"
 	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/internal/rawfetch"
-	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/rebalance/internal/retry"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
@@ -27,8 +27,8 @@ import (
 type driver struct {
 	c        *Consumer
 	log      *slog.Logger
-	failures *retrylog.Tracker   // of the starts
-	warnings *reporting.Warnings // those that come for each partition
+	failures *retrylog.Tracker  // of the starts
+	warnings *logqueue.Warnings // those that come for each partition
 	store    registry.Store
 	storage  *storage // where offsets are kept
 	resets   *resets
@@ -86,7 +86,7 @@ func newDriver(c *Consumer, stop context.CancelFunc) *driver {
 		workers: map[registry.Partition]<-chan struct{}{}, starting: map[registry.Partition]<-chan struct{}{}, reported: map[string]bool{}}
 	d.topics.byName = map[string]*topicRecord{}
 	d.shared = make(chan struct{}, 1)
-	d.warnings = reporting.NewWarnings(d.log)
+	d.warnings = logqueue.NewWarnings(d.log)
 	d.failures = retrylog.NewTracker(d.log)
 	d.failing = retry.NewBoard()
 	d.opener = rawfetch.NewOpener(c.cfg.MaxBatchBytes)
@@ -121,35 +121,35 @@ func (d *driver) fail(err error) {
 }
 
 var (
-	_ reporting.Fallible  = (*driver)(nil)
-	_ reporting.Reader    = (*driver)(nil)
-	_ reporting.Retrier   = (*driver)(nil)
-	_ reporting.Parent    = (*driver)(nil)
-	_ reporting.Outlaster = (*driver)(nil)
+	_ membership.FallibleWork   = (*driver)(nil)
+	_ membership.ReadingWork    = (*driver)(nil)
+	_ membership.RetryingWork   = (*driver)(nil)
+	_ membership.ParentWork     = (*driver)(nil)
+	_ membership.OutlastingWork = (*driver)(nil)
 )
 
-// Tree implements reporting.Parent.
+// Tree implements membership.ParentWork.
 func (d *driver) Tree() *deathwatch.Tree { return d.c.cfg.tree }
 
-// StopLimit implements reporting.Parent.
+// StopLimit implements membership.ParentWork.
 func (d *driver) StopLimit() time.Duration { return d.c.cfg.stopLimit }
 
-// FollowWork implements reporting.Outlaster.
-func (d *driver) FollowWork(p registry.Partition) reporting.Wait {
+// FollowWork implements membership.OutlastingWork.
+func (d *driver) FollowWork(p registry.Partition) membership.Wait {
 	o := d.table.get(p)
 	if o == nil {
-		return reporting.NoWait
+		return membership.NoWait
 	}
-	workers := reporting.WaitFor(d.workers[p])
+	workers := membership.WaitFor(d.workers[p])
 	return func(ctx context.Context) bool {
-		return workers(ctx) && (o.kept == nil || reporting.WaitFor(o.kept.finished)(ctx))
+		return workers(ctx) && (o.kept == nil || membership.WaitFor(o.kept.finished)(ctx))
 	}
 }
 
-// Failed implements reporting.Fallible.
+// Failed implements membership.FallibleWork.
 func (d *driver) Failed() bool { return d.failure.Load() != nil }
 
-// Failure implements reporting.Fallible.
+// Failure implements membership.FallibleWork.
 func (d *driver) Failure() []history.Cause {
 	if err := d.failure.Load(); err != nil {
 		if e, ok := errors.AsType[*HandlerError](*err); ok {
@@ -159,7 +159,7 @@ func (d *driver) Failure() []history.Cause {
 	return nil
 }
 
-// Denial implements reporting.Reader.
+// Denial implements membership.ReadingWork.
 func (d *driver) Denial(p registry.Partition) error {
 	if _, err := d.LastCommit(p); isDenial(err) {
 		return err
@@ -167,7 +167,7 @@ func (d *driver) Denial(p registry.Partition) error {
 	return nil
 }
 
-// LastCommit implements reporting.Reader.
+// LastCommit implements membership.ReadingWork.
 func (d *driver) LastCommit(p registry.Partition) (due bool, _ error) {
 	if o := d.table.get(p); o != nil {
 		if err := o.lastCommit.Load(); err != nil {
@@ -177,7 +177,7 @@ func (d *driver) LastCommit(p registry.Partition) (due bool, _ error) {
 	return false, nil
 }
 
-// Unfinished implements reporting.Reader.
+// Unfinished implements membership.ReadingWork.
 func (d *driver) Unfinished(p registry.Partition) (int64, bool) {
 	if o := d.table.get(p); o != nil {
 		return o.unfinished()
@@ -361,7 +361,7 @@ func (d *driver) Lost(own *membership.Ownership, reason string) {
 // warnUntilFinished logs a record that the application keeps after its partition was lost. A
 // handler that does so blocks the other partitions of its stream.
 func (d *driver) warnUntilFinished(o *delivery, left <-chan struct{}) {
-	for delay := reporting.Patience; ; delay = d.c.cfg.ComplaintPause {
+	for delay := membership.WarnAfter; ; delay = d.c.cfg.ComplaintPause {
 		select {
 		case <-left:
 			return

@@ -17,7 +17,7 @@ type counters struct {
 	stored, fenced, failed prometheus.Counter
 }
 
-// Count implements reporting.Reader.
+// Count implements membership.ReadingWork.
 func (d *driver) Count(records, commits *prometheus.CounterVec) {
 	d.counters.Store(&counters{
 		records: records,
@@ -76,7 +76,7 @@ func (o *delivery) caughtUp() bool {
 	return end != offsets.None && o.next.Load() >= end
 }
 
-// Lags implements reporting.Reader.
+// Lags implements membership.ReadingWork.
 func (d *driver) Lags(yield func(registry.Partition, int64) bool) {
 	for _, o := range d.table.all() {
 		end := o.logEnd.Load()

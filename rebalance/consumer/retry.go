@@ -19,7 +19,7 @@ type retrying struct {
 	unlist      func() // takes the partition off the list of those that keep failing
 }
 
-// Failing implements reporting.Retrier.
+// Failing implements membership.RetryingWork.
 func (d *driver) Failing() *retry.Board { return d.failing }
 
 // retryLater arranges that the records from t on are delivered again after a delay.

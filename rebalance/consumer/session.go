@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/muster-io/muster/rebalance/internal/reporting"
+	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -46,7 +46,7 @@ func (d *driver) prepare(ctx context.Context, lease registry.LeaseID) error {
 	return d.storage.prepare(ctx, lease)
 }
 
-var _ reporting.Requester = (*driver)(nil)
+var _ membership.RequestingWork = (*driver)(nil)
 
 // SessionLost ends the consumer's requests until the next prepare. It may be called repeatedly.
 func (d *driver) SessionLost() {

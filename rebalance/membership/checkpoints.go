@@ -11,7 +11,6 @@ import (
 
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/rebalance/internal/registration"
-	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -275,7 +274,7 @@ func (m *Membership) writeCheckpoints() {
 				requests = append(requests, checkpointRequest{o, m.putCheckpoint(o, n), n})
 			}
 		}
-		if producer, ok := m.work.(reporting.Producer); ok && len(requests) > 0 && !producer.AllowsCheckpoints() {
+		if producer, ok := m.work.(ProducingWork); ok && len(requests) > 0 && !producer.AllowsCheckpoints() {
 			for _, r := range requests {
 				r.o.checkpoint.noteWrite(r.n, nil) // the release goes on without it
 			}

@@ -10,7 +10,6 @@ import (
 
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/rebalance"
-	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -47,7 +46,7 @@ func (m *Membership) explainRelease(a rebalance.Release) ([]history.Cause, strin
 		causes := history.Of(m.cfg.ID, change) // rebalance.Member takes this for a stop
 		return causes, history.Reason(m.cfg.ID, causes)
 	}
-	if w, ok := m.work.(reporting.Fallible); ok {
+	if w, ok := m.work.(FallibleWork); ok {
 		if failure := w.Failure(); failure != nil {
 			causes := slices.Concat(a.Causes, failure)
 			return causes, history.Reason(m.cfg.ID, causes)

@@ -9,7 +9,6 @@ import (
 
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/internal/registration"
-	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -98,7 +97,7 @@ func (m *Membership) run(ctx context.Context) error {
 // lastCommit reports whether the work on a partition is finished, so that only its last commit or
 // checkpoint is due. The error is that of the latest attempt, if one has failed.
 func (m *Membership) lastCommit(o *Ownership) (due bool, _ error) {
-	if r, reads := m.work.(reporting.Reader); reads {
+	if r, reads := m.work.(ReadingWork); reads {
 		return r.LastCommit(o.Partition)
 	}
 	if o.checkpoint != nil {
@@ -115,7 +114,7 @@ func withError(attrs []any, err error) []any {
 }
 
 func (m *Membership) workFailed() bool {
-	w, fallible := m.work.(reporting.Fallible)
+	w, fallible := m.work.(FallibleWork)
 	return fallible && w.Failed()
 }
 
@@ -336,11 +335,11 @@ func (m *Membership) superviseDrain(o *Ownership) {
 	if m.cfg.ReleaseTimeout > 0 {
 		timeout = time.After(m.cfg.ReleaseTimeout)
 	}
-	reader, reads := m.work.(reporting.Reader)
+	reader, reads := m.work.(ReadingWork)
 	if reads {
-		checks = time.Tick(reporting.Patience)
+		checks = time.Tick(WarnAfter)
 	}
-	warning := time.After(min(reporting.Patience, m.cfg.ComplaintPause))
+	warning := time.After(min(WarnAfter, m.cfg.ComplaintPause))
 	for {
 		select {
 		case <-o.ctx.Done():
@@ -386,7 +385,7 @@ func (m *Membership) forceRelease(o *Ownership, reason string, err error) {
 // attrsOf names the partition for the log, and its first unfinished record if there is one.
 func (m *Membership) attrsOf(o *Ownership) []any {
 	attrs := []any{"topic", o.Partition.Topic, "partition", o.Partition.Name()}
-	if r, reads := m.work.(reporting.Reader); reads {
+	if r, reads := m.work.(ReadingWork); reads {
 		if offset, ok := r.Unfinished(o.Partition); ok {
 			return append(attrs, "offset", offset)
 		}

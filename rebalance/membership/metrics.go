@@ -8,7 +8,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/muster-io/muster/rebalance"
-	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -30,7 +29,7 @@ type Metrics struct {
 // readers are the running members that read records.
 type readers struct {
 	sync.Mutex
-	of map[*meter]reporting.Reader
+	of map[*meter]ReadingWork
 }
 
 // Outcomes of a claimed partition.
@@ -63,7 +62,7 @@ func NewMetrics() *Metrics {
 			"Offsets that consumers tried to commit, by outcome.")), []string{"group", "outcome"}),
 		lag: prometheus.NewGaugeVec(prometheus.GaugeOpts(opts("lag_records",
 			"Offsets from a consumer's first unfinished record to the end of the log.")), []string{"group", "topic", "partition"}),
-		readers: &readers{of: map[*meter]reporting.Reader{}},
+		readers: &readers{of: map[*meter]ReadingWork{}},
 	}
 }
 
@@ -109,7 +108,7 @@ type meter struct {
 
 // opened connects a Work that reads records to the metrics.
 func (t *meter) opened(w Work) {
-	r, reads := w.(reporting.Reader)
+	r, reads := w.(ReadingWork)
 	if t.metrics == nil || !reads {
 		return
 	}

@@ -7,7 +7,6 @@ import (
 
 	"github.com/muster-io/muster/internal/agent/deathwatch"
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -27,7 +26,7 @@ func (v *View) watcher(ctx context.Context, m *Membership) *deathwatch.Client {
 		return nil
 	}
 	var tree *deathwatch.Tree
-	if w, ok := m.work.(reporting.Parent); ok {
+	if w, ok := m.work.(ParentWork); ok {
 		tree = w.Tree()
 	}
 	if tree != nil && !tree.Provable() {

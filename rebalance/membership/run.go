@@ -15,7 +15,6 @@ import (
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/rebalance"
-	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/rebalance/internal/retry"
 	"github.com/muster-io/muster/registry"
 )
@@ -72,7 +71,7 @@ type workers struct {
 	work  func(context.Context, *Ownership) error
 	log   *slog.Logger
 
-	warnings *reporting.Warnings
+	warnings *logqueue.Warnings
 	failing  *retry.Board // nil without Config.Retry
 
 	running sync.WaitGroup
@@ -86,9 +85,9 @@ type failure struct {
 }
 
 var (
-	_ reporting.Fallible  = (*workers)(nil)
-	_ reporting.Retrier   = (*workers)(nil)
-	_ reporting.Outlaster = (*workers)(nil)
+	_ FallibleWork   = (*workers)(nil)
+	_ RetryingWork   = (*workers)(nil)
+	_ OutlastingWork = (*workers)(nil)
 )
 
 func (w *workers) Failing() *retry.Board { return w.failing }
@@ -196,11 +195,11 @@ func (w *workers) Drain(o *Ownership) bool {
 	return o.Alive()
 }
 
-func (w *workers) FollowWork(p registry.Partition) reporting.Wait {
+func (w *workers) FollowWork(p registry.Partition) Wait {
 	if latest, runs := w.latest.Load(p); runs {
-		return reporting.WaitFor(latest.(*worker).done)
+		return WaitFor(latest.(*worker).done)
 	}
-	return reporting.NoWait
+	return NoWait
 }
 
 func (*workers) Narrow() {}

@@ -7,7 +7,6 @@ import (
 
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/internal/registration"
-	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -33,7 +32,7 @@ func (m *Membership) isInTheWay() bool {
 // stopLimit returns the time after which a stop ends the ownerships.
 func (m *Membership) stopLimit() time.Duration {
 	var ofWork time.Duration
-	if p, ok := m.work.(reporting.Parent); ok {
+	if p, ok := m.work.(ParentWork); ok {
 		ofWork = p.StopLimit()
 	}
 	return cmp.Or(m.cfg.LeaveTimeout, ofWork, DefaultLeaveTimeout)
@@ -69,9 +68,9 @@ func (m *Membership) endLateStop() {
 }
 
 // followWork returns the wait for the Drain of a revoked ownership, and for any code that outlasts that Drain.
-func (m *Membership) followWork(o *Ownership) reporting.Wait {
-	drain := reporting.WaitFor(o.drained)
-	w, outlasts := m.work.(reporting.Outlaster)
+func (m *Membership) followWork(o *Ownership) Wait {
+	drain := WaitFor(o.drained)
+	w, outlasts := m.work.(OutlastingWork)
 	if !outlasts {
 		return drain
 	}
@@ -80,14 +79,14 @@ func (m *Membership) followWork(o *Ownership) reporting.Wait {
 }
 
 // outwaitWork returns when await is over, the ReleaseTimeout has passed, or the membership closes.
-func (m *Membership) outwaitWork(o *Ownership, await reporting.Wait, attrs []any) {
+func (m *Membership) outwaitWork(o *Ownership, await Wait, attrs []any) {
 	ctx := m.ctx
 	if m.cfg.ReleaseTimeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadline(ctx, o.revokedAt.Add(m.cfg.ReleaseTimeout))
 		defer cancel()
 	}
-	for pause := min(reporting.Patience, m.cfg.ComplaintPause); ; pause = m.cfg.ComplaintPause {
+	for pause := min(WarnAfter, m.cfg.ComplaintPause); ; pause = m.cfg.ComplaintPause {
 		round, cancel := context.WithTimeout(ctx, pause)
 		returned := await(round)
 		cancel()

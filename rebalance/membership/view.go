@@ -13,7 +13,6 @@ import (
 	"github.com/muster-io/muster/internal/base/logqueue"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/group/placement"
-	"github.com/muster-io/muster/internal/group/strategy"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/internal/registration"
 	"github.com/muster-io/muster/registry"
@@ -106,7 +105,7 @@ func openView(ctx context.Context, st registry.Store, root registry.Root, group 
 			return registry.Selection{}
 		}
 		rec, _ := registry.ParseConsumer(kv) // the reader reports a bad record
-		if !strategy.AnySpansTopics(rec.Strategy) {
+		if !rebalance.AnySpansTopics(rec.Strategy) {
 			return registry.Selection{} // the group divides each topic by itself, so only its subscribers need it
 		}
 		return topicsOf(root, rec)
@@ -180,7 +179,7 @@ func (m *Membership) leaveSeat(s *seat) {
 // admissible returns an error if the group could not be divided with this member in it. The
 // check comes before the registration, so that the other members release nothing in vain.
 func (m *Membership) admissible(s *seat) error {
-	if !strategy.AnyMayRefuse(m.cfg.Strategies) {
+	if !rebalance.AnyMayRefuse(m.cfg.Strategies) {
 		return nil // the group will use another strategy, and those can divide any group
 	}
 	value, err := registry.Encode(m.record(registration.Request{Drained: m.drainIn(s.View, s.view.Snapshot()) != nil}, ""))

@@ -4,24 +4,34 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
-	"github.com/muster-io/muster/internal/batchexec"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
 )
 
 // ForBatches serves muster consume --exec, and is not for other programs: its result may change in any
 // release. It replaces nothing in cfg.Command, and uses only Group and Logger of cfg.Membership.
-func ForBatches(cfg Config) (batchexec.Runner, error) {
+func ForBatches(cfg Config) (*BatchRunner, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, err
 	}
 	cfg.OnExit = once
-	return batchRunner{newRunner(cfg)}, nil
+	return &BatchRunner{newRunner(cfg)}, nil
 }
 
-// batchRunner is a Runner with one unit for each batch, instead of one for each ownership.
-type batchRunner struct{ *Runner }
+// LeaveMargin is how long killed processes may take to disappear after their grace. After that a stop
+// reports the partitions as lost, but their next owners still wait for those processes.
+const LeaveMargin = 20 * time.Second
+
+// A BatchRunner is a Runner with one command for each batch, instead of one for each ownership.
+type BatchRunner struct{ *Runner }
+
+// A BatchMember is the consumer whose batches a BatchRunner runs.
+type BatchMember interface {
+	ID() string
+	Run(ctx context.Context) error
+}
 
 // batch is the part of a unit that runs a command once.
 type batch struct {
@@ -33,14 +43,18 @@ type batch struct {
 	refused bool
 }
 
-func (r batchRunner) Run(ctx context.Context, m batchexec.Member) error {
+// Run starts the watchdog, and then runs m. It returns when m has left and all commands have ended.
+func (r *BatchRunner) Run(ctx context.Context, m BatchMember) error {
 	r.nameMember(m.ID(), r.cfg.Membership.Logger.With("group", r.cfg.Membership.Group, "member", m.ID()))
 	return r.supervise(ctx, m.Run)
 }
 
-func (r batchRunner) Registered(_ string, lease registry.LeaseID) { r.post(func() { r.holds(lease) }) }
+// Registered must be the member's listener of that name.
+func (r *BatchRunner) Registered(_ string, lease registry.LeaseID) { r.post(func() { r.holds(lease) }) }
 
-func (r batchRunner) Exec(o *membership.Ownership, offset int64, records []byte) error {
+// Exec runs the command with records on its stdin, and returns when all its processes have ended. It
+// returns nil if the command has read its input and exited with 0 by itself.
+func (r *BatchRunner) Exec(o *membership.Ownership, offset int64, records []byte) error {
 	u := &unit{o: o, child: newChild(once, r.cfg.Grace), drained: make(chan struct{}), batch: &batch{offset: offset, input: records}}
 	r.post(func() { r.addUnit(u) })
 	revoked, lost := o.Revoked(), o.Context().Done()
@@ -63,7 +77,7 @@ func (r batchRunner) Exec(o *membership.Ownership, offset int64, records []byte)
 func (u *unit) batchResult() error {
 	switch b, c := u.batch, u.child; {
 	case b.refused, b.stdin == nil && !c.owned:
-		return batchexec.ErrNotStarted
+		return membership.ErrNotStarted
 	case c.interrupted:
 		return errors.New("the command was killed, because it may have started a process that cannot be traced and had to end with another command; keep such a program in the foreground")
 	case !c.ownEnd && !c.owned:

@@ -60,7 +60,7 @@ var (
 	errLinesLost  = errors.New("stdout has not taken lines of the children")
 )
 
-// AllowsCheckpoints implements reporting.Producer.
+// AllowsCheckpoints implements membership.ProducingWork.
 func (w work) AllowsCheckpoints() bool {
 	if err := outflow.Sync(w.cfg.Stdout); err != nil {
 		w.loseOutput(err)

@@ -7,7 +7,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/rebalance/membership"
 )
 
@@ -120,7 +119,7 @@ func (w *watchdog) awaitJobs(c *watched, left []process) bool {
 	case i < 0:
 		return false
 	case !c.jobsLeft:
-		c.jobsLeft, c.complainAt = true, now+reporting.Patience
+		c.jobsLeft, c.complainAt = true, now+membership.WarnAfter
 	case now >= c.complainAt:
 		c.complainAt = now + membership.DefaultComplaintPause
 		w.reports.send(report{Job: &processReport{ID: c.id, PID: left[i].pid, Name: left[i].name}})

@@ -8,9 +8,7 @@ import (
 
 	"github.com/muster-io/muster/internal/agent/deathwatch"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/batchexec"
 	"github.com/muster-io/muster/internal/group/history"
-	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/rebalance/internal/retry"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
@@ -45,22 +43,22 @@ type work struct {
 }
 
 var (
-	_ reporting.Producer    = work{}
-	_ reporting.Fallible    = work{}
-	_ reporting.Retrier     = work{}
-	_ reporting.Parent      = work{}
-	_ reporting.Outlaster   = work{}
-	_ membership.NarrowWork = work{}
+	_ membership.ProducingWork  = work{}
+	_ membership.FallibleWork   = work{}
+	_ membership.RetryingWork   = work{}
+	_ membership.ParentWork     = work{}
+	_ membership.OutlastingWork = work{}
+	_ membership.NarrowWork     = work{}
 )
 
-// Tree implements reporting.Parent.
+// Tree implements membership.ParentWork.
 func (w work) Tree() *deathwatch.Tree { return w.tree }
 
-// StopLimit implements reporting.Parent.
-func (w work) StopLimit() time.Duration { return w.cfg.Grace + batchexec.LeaveMargin }
+// StopLimit implements membership.ParentWork.
+func (w work) StopLimit() time.Duration { return w.cfg.Grace + LeaveMargin }
 
-// FollowWork implements reporting.Outlaster.
-func (w work) FollowWork(p registry.Partition) reporting.Wait { return w.followChildren(p) }
+// FollowWork implements membership.OutlastingWork.
+func (w work) FollowWork(p registry.Partition) membership.Wait { return w.followChildren(p) }
 
 // Metrics returns the metrics of the children, for the application to register.
 func (r *Runner) Metrics() []prometheus.Collector {

@@ -17,7 +17,6 @@ import (
 	"github.com/muster-io/muster/internal/agent/deathwatch"
 	"github.com/muster-io/muster/internal/base/logqueue"
 	"github.com/muster-io/muster/rebalance"
-	"github.com/muster-io/muster/rebalance/internal/reporting"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
 )
@@ -51,7 +50,7 @@ type Runner struct {
 	flushLog func() // waits for the queued log records
 
 	reporter *reporter
-	warnings *reporting.Warnings
+	warnings *logqueue.Warnings
 	tree     *deathwatch.Tree
 
 	outputLost atomic.Pointer[error] // why no more checkpoints are stored, or nil
@@ -162,7 +161,7 @@ func newRunner(cfg Config) *Runner {
 // nameMember tells the Runner the member's id, and the log that has it.
 func (r *Runner) nameMember(id string, log *slog.Logger) {
 	r.id, r.log = id, log
-	r.warnings = reporting.NewWarnings(log)
+	r.warnings = logqueue.NewWarnings(log)
 	r.losses = losses{log: log, queue: logqueue.Of(r.cfg.Membership.Logger)}
 }
 
@@ -353,13 +352,13 @@ func (r *Runner) Drain(o *membership.Ownership) bool {
 }
 
 // followChildren returns the wait for the end of the children that a partition has now.
-func (r *Runner) followChildren(p registry.Partition) reporting.Wait {
-	wait := reporting.Wait(reporting.NoWait)
+func (r *Runner) followChildren(p registry.Partition) membership.Wait {
+	wait := membership.Wait(membership.NoWait)
 	answered := make(chan struct{})
 	r.post(func() {
 		defer close(answered)
 		if units := r.turns[p]; len(units) > 0 {
-			wait = reporting.WaitFor(units[len(units)-1].drained)
+			wait = membership.WaitFor(units[len(units)-1].drained)
 		}
 	})
 	select {

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-io/muster/internal/base/logqueue"
-	"github.com/muster-io/muster/rebalance/internal/reporting"
+	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -213,7 +213,7 @@ func (w *watchdog) obey(c *command) {
 // that scan could leave a process which nothing leads to the child.
 func (w *watchdog) condemn(p *watched) {
 	if !p.dying {
-		p.dying, p.complainAt = true, boottime()+reporting.Patience
+		p.dying, p.complainAt = true, boottime()+membership.WarnAfter
 	}
 	w.pause = 0
 	_ = unix.Kill(-p.pid, unix.SIGSTOP)

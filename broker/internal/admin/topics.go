@@ -13,7 +13,6 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/api"
 	"github.com/muster-io/muster/broker/internal/coord/groupsettings"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -153,7 +152,7 @@ func (a *Service) AutoCreateTopic(ctx context.Context, name string) error {
 	if err := a.checkWritable(); err != nil {
 		return err
 	}
-	if name == private.ShareStateTopic {
+	if name == registry.ShareStateTopic {
 		return fmt.Errorf("the first share group creates this topic: %w", kerr.UnknownTopicOrPartition)
 	}
 	if name == a.Offsets.Topic() {

@@ -12,8 +12,8 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/wire"
 	"github.com/muster-io/muster/internal/access"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/kafka/upstreaminfo"
+	"github.com/muster-io/muster/registry"
 )
 
 // Metadata (key 3): the brokers, and who leads the partitions of which topics.
@@ -157,7 +157,7 @@ func (h *handlers) createMissing(ctx context.Context, may rights, req *kmsg.Meta
 		if name == nil || uuid.UUID(req.Topics[i].TopicID) != uuid.Nil || !validTopic(*name) {
 			continue
 		}
-		if _, exists := snap.Topics.Get(*name); exists || h.opts.Kafka.Topics != nil && *name != private.OffsetsTopic {
+		if _, exists := snap.Topics.Get(*name); exists || h.opts.Kafka.Topics != nil && *name != registry.OffsetsTopic {
 			continue
 		}
 		if _, seen := failed[*name]; seen || !may.Sees(*name) {

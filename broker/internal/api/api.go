@@ -19,7 +19,6 @@ import (
 	"github.com/muster-io/muster/internal/access/audit"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -216,7 +215,7 @@ func (h *handlers) partition(ref topicRef, number, epoch int32) (partition.Parti
 
 // internal reports whether only daemons may write to a topic.
 func (h *handlers) internal(name string) bool {
-	if name != private.ShareStateTopic {
+	if name != registry.ShareStateTopic {
 		return registry.InternalTopic(name)
 	}
 	topic, _ := h.cluster.Snapshot().Topics.Get(name)

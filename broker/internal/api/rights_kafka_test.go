@@ -16,8 +16,8 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/reqtest"
 	"github.com/muster-io/muster/internal/access"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/registry"
 )
 
 // twins are connections of the same user to Kafka and to Muster.
@@ -248,7 +248,7 @@ func (d *rightsDuel) gist(v reflect.Value) string {
 			named := name == "Topic" || name == "Group"
 			switch {
 			case !f.IsValid() || f.IsZero() || name == "ErrorMessage":
-			case named && !strings.Contains(f.String(), d.suffix) && f.String() != private.OffsetsTopic:
+			case named && !strings.Contains(f.String(), d.suffix) && f.String() != registry.OffsetsTopic:
 				return "" // of an earlier round
 			case f.Kind() == reflect.Slice || f.Kind() == reflect.Struct:
 				parts = append(parts, d.gist(f))

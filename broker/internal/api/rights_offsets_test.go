@@ -92,7 +92,7 @@ func TestForbiddenOffsetsBesideAllowedOnes(t *testing.T) {
 				t.Errorf("%s: versions 0 to 2 found the forbidden offset %v, and now %v", phase, before, after)
 			}
 		}
-		wantCodes(t, "the offsets topic", g.user.Ask(reqtest.Usual(kmsg.Fetch, 12, reqtest.Target{Topic: private.OffsetsTopic})), 29)
+		wantCodes(t, "the offsets topic", g.user.Ask(reqtest.Usual(kmsg.Fetch, 12, reqtest.Target{Topic: registry.OffsetsTopic})), 29)
 		old := (&broker{addr: g.Address()}).dial(t)
 		wantCodes(t, "the consumer of 0.8.2", ask[kmsg.Response](old, reqtest.Usual(kmsg.OffsetFetch, 1, secret)), 14)
 	})

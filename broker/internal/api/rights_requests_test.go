@@ -117,7 +117,7 @@ func (g *guarded) state(t *testing.T) (lines []string) {
 			lines = append(lines, fmt.Sprint(kv.Key, " ", kv.ModRevision))
 		}
 	}
-	ends := reqtest.Usual(kmsg.ListOffsets, 1, reqtest.Target{Topic: private.OffsetsTopic})
+	ends := reqtest.Usual(kmsg.ListOffsets, 1, reqtest.Target{Topic: registry.OffsetsTopic})
 	for _, req := range []kmsg.Request{ends, reqtest.Usual(kmsg.ListOffsets, 1, g.at), reqtest.Usual(kmsg.Fetch, 5, g.at), reqtest.Usual(kmsg.OffsetFetch, 2, g.at)} {
 		lines = append(lines, fmt.Sprintf("%x", g.admin.Must(req).AppendTo(nil)))
 	}

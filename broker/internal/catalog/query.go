@@ -7,7 +7,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/muster-io/muster/broker/internal/api"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -29,7 +28,7 @@ func (c *Catalog) shown(name string) *topicEntry {
 		return nil
 	case t.record.Kafka && (c.kafka == nil || t.record.Gone != "" || !c.kafka(name)):
 		return nil
-	case !t.record.Kafka && c.kafka != nil && name != private.OffsetsTopic: // an older tool has written it
+	case !t.record.Kafka && c.kafka != nil && name != registry.OffsetsTopic: // an older tool has written it
 		return nil
 	}
 	return t

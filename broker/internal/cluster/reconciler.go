@@ -19,7 +19,6 @@ import (
 	"github.com/muster-io/muster/internal/base/monitor"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/retrylog"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -226,7 +225,7 @@ func (r *Reconciler) syncCoordinator(except []logs.Entry) {
 	settings, _ := logs.ParseSettings(registry.TopicConfigs{Topic: name, Own: known.Config(name), Broker: r.opts.TopicDefaults}) // the planner reports errors
 	r.opts.Leaders.Follow(known.Coordination(name), r.openLogs(name, except), settings.MaxBatchBytes())
 	if r.opts.Shares != nil {
-		r.opts.Shares.Follow(r.openLogs(private.ShareStateTopic, except))
+		r.opts.Shares.Follow(r.openLogs(registry.ShareStateTopic, except))
 	}
 }
 

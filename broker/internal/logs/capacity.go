@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -13,7 +12,7 @@ var ErrOpenFiles = errors.New("too many logs for the limit of open files of this
 
 // reserved reports whether a topic's logs use the files that are set aside for internal topics.
 func reserved(topic string) bool {
-	return registry.InternalTopic(topic) || topic == private.ShareStateTopic
+	return registry.InternalTopic(topic) || topic == registry.ShareStateTopic
 }
 
 // logCount counts the logs of internal topics and of users' topics.

@@ -29,7 +29,6 @@ import (
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -293,7 +292,7 @@ func (m *Marker) eachOffsetKey(ctx context.Context, visit func(registry.Location
 
 // connect returns a client of the coordinators. It is nil after an error, and if nothing was ever committed to them.
 func (m *Marker) connect(ctx context.Context) (*groupapi.Client, error) {
-	if kv, err := m.get(ctx, m.Root.Topic(private.OffsetsTopic)); err != nil || kv == nil { // a question would create the topic
+	if kv, err := m.get(ctx, m.Root.Topic(registry.OffsetsTopic)); err != nil || kv == nil { // a question would create the topic
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, callLimit)

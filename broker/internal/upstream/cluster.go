@@ -21,7 +21,6 @@ import (
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -144,7 +143,7 @@ func (c *Cluster) String() string { return kafkaAt(c.opts.Seeds...) }
 
 // Serves reports whether a topic of Kafka is to be mirrored and served.
 func (c *Cluster) Serves(topic string) bool {
-	return !registry.InternalTopic(topic) && topic != private.ShareStateTopic && (c.opts.Topics == nil || c.opts.Topics.MatchString(topic))
+	return !registry.InternalTopic(topic) && topic != registry.ShareStateTopic && (c.opts.Topics == nil || c.opts.Topics.MatchString(topic))
 }
 
 // Routes returns the latest metadata.

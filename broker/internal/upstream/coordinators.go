@@ -10,8 +10,8 @@ import (
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/registry"
 )
 
 // A coordinator that cannot write to Kafka's offsets topic names no cause: it is "not available", or keeps
@@ -21,7 +21,7 @@ import (
 // findOffsetsTopic returns Kafka's own offsets topic from a listing of all topics, or nil.
 func findOffsetsTopic(listing *kmsg.MetadataResponse) []Route {
 	for i := range listing.Topics {
-		if t := &listing.Topics[i]; t.Topic != nil && *t.Topic == private.OffsetsTopic {
+		if t := &listing.Topics[i]; t.Topic != nil && *t.Topic == registry.OffsetsTopic {
 			return routesOf(t)
 		}
 	}
@@ -74,7 +74,7 @@ func describeCoordinator(routes *Routes, offsetsTopic []Route, group string) str
 		brokers = "Kafka's brokers " + safetext.Ranges(missing) + " are down"
 	}
 	if len(offsetsTopic) == 0 {
-		return brokers + "; the state of " + private.OffsetsTopic + " is unknown, because Kafka has not created it, or does not show it to the daemons' user"
+		return brokers + "; the state of " + registry.OffsetsTopic + " is unknown, because Kafka has not created it, or does not show it to the daemons' user"
 	}
 	number := offsets.PartitionOf(group, int32(len(offsetsTopic)))
 	route := offsetsTopic[number]
@@ -87,7 +87,7 @@ func describeCoordinator(routes *Routes, offsetsTopic []Route, group string) str
 	default:
 		state += fmt.Sprintf(" and the leader %d, so the cause is unknown", route.Leader)
 	}
-	return fmt.Sprintf("%s; partition %d of %s %s", brokers, number, private.OffsetsTopic, state)
+	return fmt.Sprintf("%s; partition %d of %s %s", brokers, number, registry.OffsetsTopic, state)
 }
 
 // missingBrokers returns the sorted ids of the brokers that have a replica and are not live.

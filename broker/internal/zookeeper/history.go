@@ -9,7 +9,6 @@ import (
 
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/zkport/zkpath"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
@@ -75,7 +74,7 @@ func mayRead(registration registry.KV, topic string) bool {
 	if rec.Pattern == registry.PatternStatic {
 		return len(rec.Subscription) == 0 || rec.Subscription[topic] > 0
 	}
-	if topic == private.ShareStateTopic && rec.ExcludesInternal() {
+	if topic == registry.ShareStateTopic && rec.ExcludesInternal() {
 		return false
 	}
 	for text := range rec.Subscription {

@@ -10,8 +10,8 @@ import (
 
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/base/pause"
-	keylayout "github.com/muster-io/muster/internal/layout"
 	"github.com/muster-io/muster/registry"
+	keylayout "github.com/muster-io/muster/registry"
 )
 
 // A client is the user that its address makes it at the Kafka port. This file says what Muster's ACLs let that

@@ -20,7 +20,6 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/inspect/survey"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/registry"
@@ -216,7 +215,7 @@ func showOffsetsTopic(kafka *kfake.Cluster) func(kmsg.Request) (kmsg.Response, e
 	return func(req kmsg.Request) (kmsg.Response, error, bool) {
 		kafka.KeepControl()
 		topics := req.(*kmsg.MetadataRequest).Topics
-		if len(topics) != 1 || topics[0].Topic == nil || *topics[0].Topic != private.OffsetsTopic {
+		if len(topics) != 1 || topics[0].Topic == nil || *topics[0].Topic != registry.OffsetsTopic {
 			return nil, nil, false
 		}
 		res := req.ResponseKind().(*kmsg.MetadataResponse)

@@ -22,7 +22,6 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/findings"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/internal/inspect/doctor"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -169,7 +168,7 @@ func newRecording(t *testing.T) *recording {
 	r.must(err)
 	t.Cleanup(func() { st.Close() })
 	r.st, r.lease = st, keptAlive(t, st).Lease()
-	r.createTopic(private.OffsetsTopic, 1)
+	r.createTopic(registry.OffsetsTopic, 1)
 	r.createTopic("orders", 2)
 	k := r.client(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.DefaultProduceTopic("orders"), kgo.ProducerLinger(0))
 	r.must(k.ProduceSync(t.Context(), &kgo.Record{}, &kgo.Record{Partition: 1}, &kgo.Record{Partition: 1}, &kgo.Record{Partition: 1}).FirstErr())

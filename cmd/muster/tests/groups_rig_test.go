@@ -16,7 +16,6 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
 )
@@ -43,7 +42,7 @@ func newClassicStage(t *testing.T, edit ...func(*broker.Config)) classicStage {
 	}
 	d, st := startDaemon(t, cfg)
 	s := classicStage{t, d, st}
-	s.createTopic(private.OffsetsTopic, 2)
+	s.createTopic(registry.OffsetsTopic, 2)
 	s.createTopic("orders", 2)
 	return s
 }

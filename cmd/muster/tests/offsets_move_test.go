@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -120,7 +119,7 @@ func TestResetSaysWhatItUnderstood(t *testing.T) {
 
 func TestOffsetsWhileABrokerIsDown(t *testing.T) {
 	p := newMigrationStage(t)
-	rec, err := registry.CreateTopic(t.Context(), p.st, "", registry.TopicSpec{Name: private.OffsetsTopic, Partitions: 2, ReplicationFactor: 1}, []int32{1, 2})
+	rec, err := registry.CreateTopic(t.Context(), p.st, "", registry.TopicSpec{Name: registry.OffsetsTopic, Partitions: 2, ReplicationFactor: 1}, []int32{1, 2})
 	if err != nil {
 		t.Fatal(err)
 	}

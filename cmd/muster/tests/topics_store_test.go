@@ -9,7 +9,6 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/topicadmin"
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -38,7 +37,7 @@ func TestNewOffsetsTopicChoosesItsStore(t *testing.T) {
 		if status != 0 {
 			t.Fatalf("%+v: %s", c, stderr)
 		}
-		_, out, _ := ask(t, "", "topics", "describe", private.OffsetsTopic, "-o", "json", "--registry-root", root)
+		_, out, _ := ask(t, "", "topics", "describe", registry.OffsetsTopic, "-o", "json", "--registry-root", root)
 		if got := *parse[topicadmin.Description](t, out).Partitions[0].Store; got != c.want {
 			t.Errorf("%+v: stored in %s", c, got)
 		}
@@ -48,7 +47,7 @@ func TestNewOffsetsTopicChoosesItsStore(t *testing.T) {
 func TestOperatorFollowsAMove(t *testing.T) {
 	st, root := live.store, registry.Root("/moving")
 	plantBrokers(t, root, 2)
-	plant(t, st, root.Topic(private.OffsetsTopic), `{"version":1,"topic_id":"x","partitions":{"0":[7],"1":[7],"2":[1]}}`, 0)
+	plant(t, st, root.Topic(registry.OffsetsTopic), `{"version":1,"topic_id":"x","partitions":{"0":[7],"1":[7],"2":[1]}}`, 0)
 	want := func(args, text string) {
 		t.Helper()
 		status, stdout, stderr := ask(t, "", strings.Fields("topics "+args+" __consumer_offsets --registry-root /moving")...)
@@ -63,8 +62,8 @@ func TestOperatorFollowsAMove(t *testing.T) {
 	want("describe", "daemon 7 is down PARTITION BROKER LEADER EPOCH REPLICAS ISR OFFLINE LOG-START LOG-END 0 7 7 0 7 7 7 - - 1 7 7 0 7 7 7 - - 2 1 1 0 1 1 - - -")
 	want("alter --config muster.store=disk", "no partition has to move")
 	want("alter --config muster.store=etcd", "move 3 partitions to etcd, one at a time; follow that with: muster topics describe __consumer_offsets --registry-root /moving")
-	plant(t, st, root.PartitionState(private.OffsetsTopic, 0), `{"version":1,"leader":1,"leader_epoch":4,"isr":[1],"store":"etcd"}`, 0)
-	plant(t, st, root.PartitionState(private.OffsetsTopic, 1), `{"version":1,"leader":-1,"leader_epoch":5,"isr":[7],"store":"etcd"}`, 0)
+	plant(t, st, root.PartitionState(registry.OffsetsTopic, 0), `{"version":1,"leader":1,"leader_epoch":4,"isr":[1],"store":"etcd"}`, 0)
+	plant(t, st, root.PartitionState(registry.OffsetsTopic, 1), `{"version":1,"leader":-1,"leader_epoch":5,"isr":[7],"store":"etcd"}`, 0)
 	want("describe", "muster.store=etcd 2 partitions in etcd, 1 on disk PARTITION BROKER LEADER EPOCH REPLICAS ISR OFFLINE STORE LOG-START LOG-END 0 7 1 4 1 1 - etcd - - 1 7 -1 5 - - - etcd - - 2 1 1 0 1 1 - disk - -")
 	want("alter --config muster.store=disk", "move 2 partitions to disk, one at a time; follow that with: muster topics describe __consumer_offsets --registry-root /moving")
 	want("alter --delete-config muster.store", "partitions stay where they are: 2 in etcd, 1 on disk")

@@ -9,7 +9,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -46,7 +45,7 @@ func ParseZooKeeperMember(kv registry.KV) (rec registry.ConsumerRecord, client s
 	if err == nil {
 		// The JVM does not register exclude.internal.topics. Naming such a topic implies it.
 		for text := range rec.Subscription {
-			if rec.Pattern == registry.PatternWhiteList && (registry.InternalTopic(text) || text == private.ShareStateTopic) {
+			if rec.Pattern == registry.PatternWhiteList && (registry.InternalTopic(text) || text == registry.ShareStateTopic) {
 				rec.ExcludeInternalTopics = new(false)
 			}
 		}

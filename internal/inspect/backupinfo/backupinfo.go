@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"github.com/muster-io/muster/internal/access"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -21,7 +20,7 @@ type Contents struct {
 
 // Add counts a persistent key. If the key is an offset, Add returns the name of its group.
 func (c *Contents) Add(root registry.Root, kv registry.KV) (group string) {
-	if rest, ok := strings.CutPrefix(kv.Key, root.Coordination()+private.OffsetsTopic+"/"); ok {
+	if rest, ok := strings.CutPrefix(kv.Key, root.Coordination()+registry.OffsetsTopic+"/"); ok {
 		parts := strings.SplitN(rest, "/", 4) // partition, group, kind, name; see package coordkeys
 		if len(parts) < 4 || parts[2] != "offsets" {
 			return ""
@@ -36,7 +35,7 @@ func (c *Contents) Add(root registry.Root, kv registry.KV) (group string) {
 	case at.Kind == registry.KindOffset:
 		c.RegistryOffsets++
 		return at.Group
-	case at.Kind == registry.KindTopic && !registry.InternalTopic(at.Topic) && at.Topic != private.ShareStateTopic:
+	case at.Kind == registry.KindTopic && !registry.InternalTopic(at.Topic) && at.Topic != registry.ShareStateTopic:
 		c.Topics++
 	case at.Kind == registry.KindClusterID:
 		c.ClusterID = string(kv.Value)

@@ -8,7 +8,6 @@ import (
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/inspect/foreign"
-	"github.com/muster-io/muster/internal/layout"
 	"github.com/muster-io/muster/internal/zkport"
 	"github.com/muster-io/muster/registry"
 )
@@ -45,13 +44,13 @@ func (d *Doctor) whatOmitsForeignKeys(ctx context.Context) (string, error) {
 		return "", nil
 	}
 	res, err := d.Store.Txn(ctx, registry.Txn{Then: []registry.Op{
-		{Kind: registry.OpGet, Key: d.Root.Key(layout.Enrollments), Prefix: true},
+		{Kind: registry.OpGet, Key: d.Root.Key(registry.EnrollmentsPath), Prefix: true},
 		{Kind: registry.OpGet, Key: zkport.Prefix(d.Root), Prefix: true},
 	}})
 	switch {
 	case err != nil:
 		return "", fmt.Errorf("read the daemons' enrollments: %w", err)
-	case !slices.ContainsFunc(res.Items[0].KVs, func(kv registry.KV) bool { return layout.MayEmbedEtcd(kv.Value) }):
+	case !slices.ContainsFunc(res.Items[0].KVs, func(kv registry.KV) bool { return registry.MayEmbedEtcd(kv.Value) }):
 		return "the backups and the ZooKeeper port", nil
 	case len(res.Items[1].KVs) > 0:
 		return "the ZooKeeper port", nil

@@ -9,12 +9,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
-const offsetsTopic = private.OffsetsTopic
+const offsetsTopic = registry.OffsetsTopic
 
 // partitionsPerProbe keeps a request well below a broker's limits.
 const partitionsPerProbe = 2000

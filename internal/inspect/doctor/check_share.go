@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -29,10 +28,10 @@ func (c *checker) checkShareGroups() {
 // checkShareRefusals says why daemons refuse share groups. That is an error only in a cluster that has had some.
 func (c *checker) checkShareRefusals() {
 	used, supported := false, false
-	if t := c.topics[private.ShareStateTopic]; t != nil && t.rec != nil {
-		used = registry.IsInternal(private.ShareStateTopic, t.rec.ID())
+	if t := c.topics[registry.ShareStateTopic]; t != nil && t.rec != nil {
+		used = registry.IsInternal(registry.ShareStateTopic, t.rec.ID())
 		if !used {
-			c.find(CodeShareGroupsRefused, *t.record, "an ordinary topic has the name "+private.ShareStateTopic)
+			c.find(CodeShareGroupsRefused, *t.record, "an ordinary topic has the name "+registry.ShareStateTopic)
 		}
 	}
 	for _, b := range c.brokers {

@@ -10,7 +10,6 @@ import (
 	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/internal/layout"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -121,7 +120,7 @@ func lasting(k registry.Kind) bool {
 	case registry.KindClusterID, registry.KindTopic, registry.KindState, registry.KindTopicConfig, registry.KindGroupConfig, registry.KindDeletion:
 		return true
 	}
-	return layout.OfKind(k).Lifetime == layout.Lasting
+	return k.Layout().Lifetime == registry.LifetimeLasting
 }
 
 func (m *model) addKey(p registry.Location, kv registry.KV) {

@@ -1,4 +1,4 @@
-// Package foreign finds the keys of other programs at the registry root "/". layout.IsForeign decides what those are.
+// Package foreign finds the keys of other programs at the registry root "/". registry.IsForeign decides what those are.
 package foreign
 
 import (
@@ -6,14 +6,13 @@ import (
 	"fmt"
 
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/internal/layout"
 	"github.com/muster-io/muster/registry"
 )
 
 // pageKeys is small, because etcd before 3.7 reads the values for a list of keys too.
 const pageKeys = 200
 
-// A Branch is a part of the key space that has foreign keys; see layout.Branch.
+// A Branch is a part of the key space that has foreign keys; see registry.KeyBranch.
 type Branch struct {
 	Path  string
 	First string // its first foreign key
@@ -32,7 +31,7 @@ func Find(ctx context.Context, st registry.Store, root registry.Root, limit int)
 		if err != nil || !ok {
 			return found, err
 		}
-		branch, own := layout.Branch(kv.Key)
+		branch, own := registry.KeyBranch(kv.Key)
 		if !own && !reported[branch] {
 			if reported[branch], err = s.isForeign(ctx, kv); err != nil {
 				return nil, err
@@ -64,7 +63,7 @@ type cursor struct {
 }
 
 func (s *search) isForeign(ctx context.Context, kv registry.KV) (bool, error) {
-	c := layout.Candidate{Key: kv.Key, Created: kv.CreateRevision}
+	c := registry.ForeignCandidate{Key: kv.Key, Created: kv.CreateRevision}
 	statKey := keys.ZooKeeperStat("", kv.Key)
 	stat, _, err := s.seek(ctx, &s.stats, statKey)
 	if err != nil {
@@ -73,14 +72,14 @@ func (s *search) isForeign(ctx context.Context, kv registry.KV) (bool, error) {
 	if stat.Key == statKey {
 		c.Described = stat.ModRevision
 	}
-	if layout.IsForeign("", c) && layout.HasSpoutName(kv.Key) {
+	if registry.IsForeign("", c) && registry.HasSpoutName(kv.Key) {
 		res, err := s.read(ctx, registry.RangeRequest{Key: kv.Key})
 		if err != nil || len(res.KVs) == 0 {
 			return false, err
 		}
 		c.Value = res.KVs[0].Value
 	}
-	return layout.IsForeign("", c), nil
+	return registry.IsForeign("", c), nil
 }
 
 // seek returns the cursor's first key that is not before from. The calls must be in key order.

@@ -12,7 +12,6 @@ import (
 	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/internal/inspect/jvm"
 	"github.com/muster-io/muster/internal/kafka/assignor"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
@@ -151,7 +150,7 @@ func (p *Picture) assign(s rebalance.Snapshot) (*rebalance.Assignment, error) {
 	if err != nil {
 		return nil, err
 	}
-	if a = jvm.RoundRobin(a, s.Members, p.rule.naming); a == nil {
+	if a = jvmRoundRobin(a, s.Members, p.rule.naming); a == nil {
 		return nil, fmt.Errorf("%w: it has too many streams", rebalance.ErrTooCostly)
 	}
 	return a, nil

@@ -6,7 +6,6 @@ import (
 
 	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
@@ -142,7 +141,7 @@ func (p *Picture) wrong(pl Place) string {
 		return waits + "its owner key is older than the topic, and therefore invalid"
 	case p.anyOwner():
 	// The JVM consumer does not register whether its filter includes internal topics.
-	case pl.Due == "" && p.clients[o.Member] != "" && (registry.InternalTopic(pl.Topic) || pl.Topic == private.ShareStateTopic):
+	case pl.Due == "" && p.clients[o.Member] != "" && (registry.InternalTopic(pl.Topic) || pl.Topic == registry.ShareStateTopic):
 	case pl.Due == "":
 		return waits + o.Value + " has not released it"
 	// A client without streams writes its id alone.

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/internal/inspect/jvm"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -127,7 +126,7 @@ func (pr *Painter) inferStrategy(p *Picture, g *keys.Group, topics []registry.KV
 	earlier := p.divide(pr.rule)
 	best, total := p.matches(earlier, joined)
 	rule, due := pr.rule, earlier
-	for _, other := range []jvmRule{{}, {naming: jvm.Before1}, {naming: jvm.Since1}} {
+	for _, other := range []jvmRule{{}, {naming: namingBefore1}, {naming: namingSince1}} {
 		if best == total {
 			break
 		}
@@ -154,8 +153,8 @@ func (pr *Painter) inferStrategy(p *Picture, g *keys.Group, topics []registry.KV
 
 // A jvmRule is how JVM consumers divide a group. The zero value is range-numeric.
 type jvmRule struct {
-	naming  jvm.Naming // of roundrobin
-	unknown bool       // such as that of a patched consumer
+	naming  jvmNaming // of roundrobin
+	unknown bool      // such as that of a patched consumer
 }
 
 // divide returns the assignment by a rule, or nil. Due must still be that of range-numeric.
@@ -166,7 +165,7 @@ func (p *Picture) divide(rule jvmRule) *rebalance.Assignment {
 	case rule.naming == "":
 		return p.Due
 	}
-	return jvm.RoundRobin(p.Due, p.Snapshot.Members, rule.naming)
+	return jvmRoundRobin(p.Due, p.Snapshot.Members, rule.naming)
 }
 
 // claimedSince counts the subscribed partitions that members have claimed after a revision.

@@ -5,7 +5,6 @@ package offload
 import (
 	"maps"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/muster-io/muster/internal/base/contain"
@@ -100,14 +99,5 @@ func (w *Workers) Close() { w.work.Wait() }
 // Each calls work for the numbers below n, a few at a time, so that slow groups do not add up
 // for those who look once.
 func Each(n int, work func(i int)) {
-	var next atomic.Int64
-	var workers contain.Group
-	for range min(n, maxAside) {
-		workers.Go(func() {
-			for i := int(next.Add(1)) - 1; i < n; i = int(next.Add(1)) - 1 {
-				work(i)
-			}
-		})
-	}
-	workers.Wait()
+	contain.Each(n, maxAside, work)
 }

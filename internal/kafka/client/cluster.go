@@ -16,12 +16,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
 
 // OffsetsTopic is the topic whose partition leaders coordinate groups.
-const OffsetsTopic = private.OffsetsTopic
+const OffsetsTopic = registry.OffsetsTopic
 
 // ErrUnreachable marks the error of a broker that is down or silent.
 var ErrUnreachable = errors.New("does not answer")

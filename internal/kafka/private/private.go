@@ -1,12 +1,8 @@
 // Package private has the names and numbers to which Muster gives a meaning in Kafka's protocol:
-// its tagged fields, its client ids and the name of the offsets topic.
+// its tagged fields and its client ids.
 //
 // Daemons, members and tools of several releases run in one cluster, so no value may change.
 package private
-
-// OffsetsTopic stores the offsets and the records of groups. Each group maps to one of its
-// partitions, whose leader is the group's coordinator.
-const OffsetsTopic = "__consumer_offsets"
 
 // The tagged fields of requests and responses. Kafka ignores them. The package that encodes a
 // field describes it.

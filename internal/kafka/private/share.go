@@ -2,9 +2,6 @@ package private
 
 import "github.com/twmb/franz-go/pkg/kmsg"
 
-// ShareStateTopic stores which records each share group has finished. Each daemon has a partition.
-const ShareStateTopic = "__share_group_state"
-
 // TagShare belongs to DescribeShareGroupOffsets and ReadShareGroupStateSummary. At the top of a
 // request it is the number of dead letters that the caller wants for each partition. In a partition
 // of the response it is a SharePartition. Both are JSON.

@@ -18,7 +18,6 @@ import (
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/internal/layout"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/transfer"
@@ -48,7 +47,7 @@ type Node struct {
 }
 
 // IsNodeName reports whether a spout keeps a partition's offset under such a name.
-func IsNodeName(name string) bool { return !strings.Contains(name, "/") && layout.HasSpoutName(name) }
+func IsNodeName(name string) bool { return !strings.Contains(name, "/") && registry.HasSpoutName(name) }
 
 func (s *Spout) add(name string, value []byte, revision int64) {
 	var record struct {

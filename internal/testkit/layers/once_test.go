@@ -17,7 +17,7 @@ func TestWrittenOnce(t *testing.T) {
 			regexp.MustCompile(`^(internal/inspect/groups/ends|offsets/migrate/client|cmd/muster/internal/(settings/logins|demo/.*)|broker/internal/registration/registration)\.go$`)},
 		// The text of another project's error belongs in internal/base/libtext. This file only trims one for display.
 		{regexp.MustCompile(`strings\.\w+\(\w+\.Error\(\), "[^"\\]{4,}"|\.Error\(\) [=!]= "[^"]|Op [=!]= "remote`), regexp.MustCompile(`^offsets/transfer/scan\.go$`)},
-		{regexp.MustCompile(`"__consumer_offsets"`), regexp.MustCompile(`^internal/kafka/private/`)},
+		{regexp.MustCompile(`"__consumer_offsets"`), regexp.MustCompile(`^registry/topics\.go$`)},
 		{regexp.MustCompile(`"muster-(daemon|migrate|offsets)"`), regexp.MustCompile(`^internal/kafka/private/`)},
 	}
 	found := make([]bool, len(rules))

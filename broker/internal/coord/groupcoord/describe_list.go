@@ -19,7 +19,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/registry"
 )
 
 // ListGroups returns the groups that this daemon coordinates, or has just handed over. With
@@ -77,12 +77,12 @@ func (m *Manager) lists(snap *api.Snapshot, shards map[int32][]kmsg.ListGroupsRe
 	return len(snap.Brokers) > 0 && slices.MinFunc(snap.Brokers, func(a, b api.Broker) int { return cmp.Compare(a.ID, b.ID) }).ID == m.opts.BrokerID
 }
 
-var errVacant = fmt.Errorf("%w: a partition of %s waits for a new leader", kerr.CoordinatorLoadInProgress, private.OffsetsTopic)
+var errVacant = fmt.Errorf("%w: a partition of %s waits for a new leader", kerr.CoordinatorLoadInProgress, registry.OffsetsTopic)
 
 // listShards returns the groups by partition. It fails while a partition in etcd is vacant, whoever
 // will take it, because no daemon would list its groups.
 func (m *Manager) listShards(ctx context.Context, snap *api.Snapshot) (shards map[int32][]kmsg.ListGroupsResponseGroup, err error) {
-	topic, _ := snap.Topics.Get(private.OffsetsTopic)
+	topic, _ := snap.Topics.Get(registry.OffsetsTopic)
 	calls, found := make([]*coordinator.Call, len(topic.Partitions)), make([][]kmsg.ListGroupsResponseGroup, len(topic.Partitions))
 	for i, info := range topic.Partitions {
 		if m.host.Vacant(info) {

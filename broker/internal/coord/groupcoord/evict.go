@@ -9,8 +9,8 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/coordinator"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/registry"
 )
 
 // Without Options.Retention, no offset expires by age. Resting groups then fill the memory of offsets,
@@ -44,7 +44,7 @@ func (m *Manager) etcdShare() int64 {
 	if m.opts.EtcdShare == nil {
 		return 0
 	}
-	topic, _ := m.opts.Cluster.Snapshot().Topics.Get(private.OffsetsTopic)
+	topic, _ := m.opts.Cluster.Snapshot().Topics.Get(registry.OffsetsTopic)
 	return m.opts.EtcdShare() / int64(max(len(topic.Partitions), 1)) * m.shards.Load()
 }
 

@@ -31,7 +31,6 @@ import (
 	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/inspect/follower"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -74,7 +73,7 @@ type Router interface {
 // Topic describes the offsets topic to its host. partitions is offsets.topic.num.partitions.
 func Topic(partitions int32) host.Topic {
 	const segmentBytes = 100 << 20 // as in Kafka
-	return host.Topic{Name: private.OffsetsTopic, Purpose: "the offsets of groups", Partitions: partitions, SegmentBytes: segmentBytes}
+	return host.Topic{Name: registry.OffsetsTopic, Purpose: "the offsets of groups", Partitions: partitions, SegmentBytes: segmentBytes}
 }
 
 // Options configure a Manager.
@@ -205,7 +204,7 @@ func New(o Options) *Manager {
 func (m *Manager) listener() coordinator.Listener {
 	failures := m.opts.Failures
 	loading := func(number int32) retrylog.Subject {
-		return retrylog.Partition("loading", private.OffsetsTopic, number)
+		return retrylog.Partition("loading", registry.OffsetsTopic, number)
 	}
 	l := m.metrics.listener()
 	count := l.Loaded

@@ -12,8 +12,8 @@ import (
 	"github.com/muster-io/muster/broker/internal/coordinator"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/retrylog"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/registry"
 )
 
 // blockedTopics counts the purges in progress. Commits for a new topic of the same name
@@ -53,7 +53,7 @@ func (b *blockedTopics) has(topic string, partition int32) bool {
 // BlockCommits refuses commits for a deleted topic. Call it before clients see another
 // topic of that name, and follow it with one call of PurgeCommits.
 func (m *Manager) BlockCommits(topic string) {
-	if topic != private.OffsetsTopic {
+	if topic != registry.OffsetsTopic {
 		m.blocked.add(topic, allPartitions, 1)
 	}
 }
@@ -61,7 +61,7 @@ func (m *Manager) BlockCommits(topic string) {
 // PurgeCommits removes the offsets of a deleted topic in the background. Each partition
 // accepts commits for the name again when its purge is done.
 func (m *Manager) PurgeCommits(topic string, id uuid.UUID) {
-	if topic == private.OffsetsTopic {
+	if topic == registry.OffsetsTopic {
 		return
 	}
 	for _, p := range m.host.Led() {
@@ -82,7 +82,7 @@ func (m *Manager) purge(p int32, topic string, id uuid.UUID) {
 		pending, morePending := t.pending.DropTopic(topic, id)
 		return append(pending, records...), more || morePending
 	}
-	subject := retrylog.Partition("removing the offsets of the deleted topic "+topic+" from", private.OffsetsTopic, p)
+	subject := retrylog.Partition("removing the offsets of the deleted topic "+topic+" from", registry.OffsetsTopic, p)
 	defer m.opts.Failures.Forget(subject)
 	for ; m.ctx.Err() == nil; pause.Sleep(m.ctx, purgeRetry) {
 		switch err := m.remove(m.ctx, p, drop); {

@@ -31,7 +31,6 @@ import (
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/internal/base/monitor"
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/testkit/scratch"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/wait"
@@ -98,7 +97,7 @@ func race(t *testing.T) *raced {
 	if err := r.session.Identify(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	r.topic(private.OffsetsTopic, 1)
+	r.topic(registry.OffsetsTopic, 1)
 	r.topic("t", 2)
 	r.loaded()
 	return r

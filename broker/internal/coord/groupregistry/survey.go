@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/muster-io/muster/internal/layout"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -101,7 +100,7 @@ func (s *survey) note(key string, at registry.Location) (after string) {
 	const end = "\xff" // escaped names are ASCII
 	paths := s.opts.Root.Group(at.Group)
 	// A malformed key in such a directory counts too, so its kind does not tell.
-	if dir, _, isDir := strings.Cut(strings.TrimPrefix(key, paths.Prefix()), "/"); isDir && layout.OfName(dir).InUse {
+	if dir, _, isDir := strings.Cut(strings.TrimPrefix(key, paths.Prefix()), "/"); isDir && registry.LayoutOfName(dir).InUse {
 		s.inUse = true
 		return paths.Prefix() + dir + "/" + end
 	}

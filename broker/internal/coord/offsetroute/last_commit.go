@@ -18,7 +18,6 @@ import (
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/position"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -305,7 +304,7 @@ func (r *Router) InheritOffsets(ctx context.Context, group string, partitions []
 
 // topicMayHaveOffsets is false if the offsets topic does not exist. A request would create it.
 func (r *Router) topicMayHaveOffsets() bool {
-	_, exists := r.opts.Cluster.Snapshot().Topics.Get(private.OffsetsTopic)
+	_, exists := r.opts.Cluster.Snapshot().Topics.Get(registry.OffsetsTopic)
 	return exists || r.opts.InKafka
 }
 

@@ -29,7 +29,6 @@ import (
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -105,7 +104,7 @@ func New(o Options) *Service {
 		number: -1, windows: map[share.Key]*window{}, deleted: map[uuid.UUID]bool{}, tickets: map[string]string{}}
 	s.copies = retrylog.NewTracker(o.Logger)
 	loading := func(number int32) retrylog.Subject {
-		return retrylog.Partition("loading", private.ShareStateTopic, number)
+		return retrylog.Partition("loading", registry.ShareStateTopic, number)
 	}
 	s.runtime = coordinator.New(coordinator.Options[*share.Table]{
 		New: func(int32) *share.Table { return s.replaceTable(share.NewTable(o.Memory)) },
@@ -119,7 +118,7 @@ func New(o Options) *Service {
 		},
 		// A window must learn the outcome of each write, however long the disk takes.
 		CommitTimeout: 365 * 24 * time.Hour,
-		MaxQueued:     maxQueued, Logger: o.Logger.With("topic", private.ShareStateTopic),
+		MaxQueued:     maxQueued, Logger: o.Logger.With("topic", registry.ShareStateTopic),
 	})
 	count := metric.Counters(o.Metrics, "share_records_total", "Records that this daemon has delivered to share groups, and how their deliveries have ended.", "outcome").WithLabelValues
 	s.delivered, s.accepted, s.released, s.rejected, s.exhausted = count("delivered"), count("accepted"), count("released"), count("rejected"), count("exhausted")

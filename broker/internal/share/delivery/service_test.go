@@ -16,9 +16,9 @@ import (
 	"github.com/muster-io/muster/broker/internal/partition"
 	"github.com/muster-io/muster/broker/internal/share"
 	"github.com/muster-io/muster/broker/internal/storage"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/fault"
+	"github.com/muster-io/muster/registry"
 )
 
 // Most tests of this package run on whole daemons; see share_sim_test.go in package broker.
@@ -33,7 +33,7 @@ func (c *oneTopic) Partition(string, int32) (partition.Partition, error) { retur
 
 func (c *oneTopic) Snapshot() api.Snapshot {
 	parts := []api.PartitionInfo{{Replicas: []int32{0}}}
-	topics := []api.Topic{{Name: private.ShareStateTopic, Internal: true, Partitions: parts}}
+	topics := []api.Topic{{Name: registry.ShareStateTopic, Internal: true, Partitions: parts}}
 	if !c.missing.Load() {
 		topics = append(topics, api.Topic{Name: "jobs", ID: uuid.UUID{1}, Partitions: parts})
 	}
@@ -105,7 +105,7 @@ func TestShareSweepThatKeepsFailingIsReported(t *testing.T) {
 
 func TestShareDeadLettersAvoidSourceAndInternalTopics(t *testing.T) {
 	s := &Service{opts: Options{Cluster: &oneTopic{}}}
-	for name, want := range map[string]string{"jobs": "circle", private.ShareStateTopic: "internal"} {
+	for name, want := range map[string]string{"jobs": "circle", registry.ShareStateTopic: "internal"} {
 		if _, err := s.deadLetterTopic(t.Context(), name, uuid.UUID{1}); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("topic %s: got %v, want an error with %q", name, err, want)
 		}

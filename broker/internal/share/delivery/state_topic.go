@@ -16,7 +16,6 @@ import (
 	"github.com/muster-io/muster/broker/internal/partition"
 	"github.com/muster-io/muster/broker/internal/share"
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -26,7 +25,7 @@ const stateSegmentBytes = 16 << 20
 // Admit implements share.States.
 func (s *Service) Admit() error {
 	snap := s.opts.Cluster.Snapshot()
-	if topic, exists := snap.Topics.Get(private.ShareStateTopic); exists && !topic.Internal {
+	if topic, exists := snap.Topics.Get(registry.ShareStateTopic); exists && !topic.Internal {
 		return fmt.Errorf("share groups need the name %s, which an ordinary topic has; delete that topic: %w", topic.Name, kerr.InvalidRequest)
 	}
 	for _, b := range snap.Brokers {
@@ -43,7 +42,7 @@ func (s *Service) Admit() error {
 // statePartition returns this daemon's partition of the state topic or -1, and how many there are.
 // If an operator has added partitions, the daemon keeps to its first.
 func (s *Service) statePartition() (number, total int32) {
-	topic, _ := s.opts.Cluster.Snapshot().Topics.Get(private.ShareStateTopic)
+	topic, _ := s.opts.Cluster.Snapshot().Topics.Get(registry.ShareStateTopic)
 	if !topic.Internal {
 		return -1, 0
 	}
@@ -87,7 +86,7 @@ func (s *Service) awaitTable(ctx context.Context, create bool) error {
 			return nil
 		}
 		if !backoff.Wait(ctx) {
-			return fmt.Errorf("broker %d has not loaded its partition of %s: %w", s.opts.BrokerID, private.ShareStateTopic, kerr.CoordinatorNotAvailable)
+			return fmt.Errorf("broker %d has not loaded its partition of %s: %w", s.opts.BrokerID, registry.ShareStateTopic, kerr.CoordinatorNotAvailable)
 		}
 	}
 }
@@ -111,16 +110,16 @@ func (s *Service) addStatePartition(ctx context.Context) (err error) {
 		return nil
 	case total == 0:
 		_, err = registry.CreateTopic(ctx, s.opts.Store, s.opts.Root, registry.TopicSpec{
-			Name: private.ShareStateTopic, ID: uuid.MustParse(registry.ShareStateTopicID), Partitions: 1, ReplicationFactor: 1,
+			Name: registry.ShareStateTopic, ID: uuid.MustParse(registry.ShareStateTopicID), Partitions: 1, ReplicationFactor: 1,
 			Config: map[string]string{"cleanup.policy": "compact", "segment.bytes": strconv.Itoa(stateSegmentBytes)}}, self)
 	default:
-		_, err = registry.GrowTopic(ctx, s.opts.Store, s.opts.Root, private.ShareStateTopic, registry.Growth{Total: total + 1, Placement: [][]int32{self}}, self)
+		_, err = registry.GrowTopic(ctx, s.opts.Store, s.opts.Root, registry.ShareStateTopic, registry.Growth{Total: total + 1, Placement: [][]int32{self}}, self)
 	}
 	if errors.Is(err, registry.ErrTopicExists) || errors.Is(err, registry.ErrFewerPartitions) {
 		return nil
 	}
 	if err == nil {
-		s.opts.Logger.Info("partition created for the state of share groups", "topic", private.ShareStateTopic, "partition", total)
+		s.opts.Logger.Info("partition created for the state of share groups", "topic", registry.ShareStateTopic, "partition", total)
 	}
 	return err
 }

@@ -15,7 +15,6 @@ import (
 	"github.com/muster-io/muster/broker/internal/api"
 	"github.com/muster-io/muster/broker/internal/upstream"
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -78,7 +77,7 @@ func checkPartitions(n int32) error {
 // CreateTopic implements api.Admin. A placement names Kafka's brokers.
 func (a admin) CreateTopic(ctx context.Context, t api.NewTopic) (api.CreatedTopic, error) {
 	switch {
-	case t.Name == private.OffsetsTopic:
+	case t.Name == registry.OffsetsTopic:
 		return a.Admin.CreateTopic(ctx, t)
 	case !a.m.Serves(t.Name):
 		return api.CreatedTopic{}, refusal(kerr.PolicyViolation, "this daemon would not serve topic %s: it is internal to Kafka, or --kafka-topics does not match it", t.Name)
@@ -148,7 +147,7 @@ func (m *Mirror) awaitShown(ctx context.Context, name string, changed func(*upst
 // AddPartitions implements api.Admin. A placement names Kafka's brokers.
 func (a admin) AddPartitions(ctx context.Context, p api.NewPartitions) error {
 	switch {
-	case p.Topic == private.OffsetsTopic:
+	case p.Topic == registry.OffsetsTopic:
 		return a.Admin.AddPartitions(ctx, p)
 	case !a.m.administers(p.Topic):
 		return kerr.UnknownTopicOrPartition
@@ -183,7 +182,7 @@ func (m *Mirror) administers(name string) bool { return m.Serves(name) && !m.isO
 // DeleteTopic implements api.Admin. The registry loses the topic's offsets at once, not after keepGone.
 func (a admin) DeleteTopic(ctx context.Context, name string, id uuid.UUID) (uuid.UUID, error) {
 	switch {
-	case name == private.OffsetsTopic:
+	case name == registry.OffsetsTopic:
 		return a.Admin.DeleteTopic(ctx, name, id)
 	case !a.m.administers(name):
 		return id, kerr.UnknownTopicOrPartition
@@ -239,7 +238,7 @@ func (m *Mirror) awaitDeleted(ctx context.Context, name string, id uuid.UUID) er
 func (a admin) AlterTopic(ctx context.Context, alter api.AlterTopic) error {
 	var err error
 	switch {
-	case alter.Topic == private.OffsetsTopic:
+	case alter.Topic == registry.OffsetsTopic:
 		return a.Admin.AlterTopic(ctx, alter)
 	case !a.m.administers(alter.Topic):
 		return kerr.UnknownTopicOrPartition

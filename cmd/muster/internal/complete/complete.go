@@ -14,7 +14,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/demo"
 	"github.com/muster-io/muster/cmd/muster/internal/profile"
-	"github.com/muster-io/muster/internal/group/strategy"
+	"github.com/muster-io/muster/rebalance"
 )
 
 // CandidatesCommand returns the hidden command that the scripts call. root returns the tree of all commands.
@@ -77,7 +77,7 @@ var flagValues = map[string]string{
 	"sort":      "name lag",
 	"state":     "stable empty moving ownerless shared refused waiting unknown needs-you held-up",
 	"store":     "registry topic both",
-	"strategy":  strings.Join(strategy.Names(), " "),
+	"strategy":  strings.Join(rebalance.Strategies(), " "),
 }
 
 func valuesOfFlag(ctx context.Context, l *cmdline.Line, f cli.Flag, typed string) (words []string, orFiles bool) {

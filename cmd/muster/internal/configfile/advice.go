@@ -7,7 +7,6 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/internal/base/settingsfile"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -39,7 +38,7 @@ var kafkaAdvice = []struct {
 // settingAdvice suggests a replacement for an unknown name.
 func settingAdvice(name string, names map[string]Setting) string {
 	if name == settingsfile.Name(registry.SettingStore) {
-		return ": it is a setting of one topic: use muster topics alter " + private.OffsetsTopic + " --config " + registry.SettingStore + "=VALUE"
+		return ": it is a setting of one topic: use muster topics alter " + registry.OffsetsTopic + " --config " + registry.SettingStore + "=VALUE"
 	}
 	for s := range registry.TopicSettings() {
 		if settingsfile.Name(s.Name) == name {

@@ -10,7 +10,6 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/internal/group/cutover"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -82,7 +81,7 @@ func (cl *Client) groupExists(ctx context.Context, name string) (bool, error) {
 		return true, nil
 	}
 	// Without that topic, no coordinator has a group.
-	if topic, _, err := registry.GetKey(ctx, cl.Store, cl.Root.Topic(private.OffsetsTopic)); err != nil || topic == nil {
+	if topic, _, err := registry.GetKey(ctx, cl.Store, cl.Root.Topic(registry.OffsetsTopic)); err != nil || topic == nil {
 		return false, err
 	}
 	described := cl.describeWithin(ctx, CallLimit, name)[name]

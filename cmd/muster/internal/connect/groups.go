@@ -20,7 +20,6 @@ import (
 	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/internal/inspect/watch"
 	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/transfer"
 	"github.com/muster-io/muster/registry"
@@ -141,7 +140,7 @@ func (cl *Client) findShareWithin(ctx context.Context, limit time.Duration, name
 		return "", nil
 	}
 	var described map[string]groupapi.Classic
-	states, _, err := registry.GetKey(ctx, cl.Store, cl.Root.Topic(private.ShareStateTopic))
+	states, _, err := registry.GetKey(ctx, cl.Store, cl.Root.Topic(registry.ShareStateTopic))
 	switch {
 	case err != nil:
 		return "", fmt.Errorf("look for share groups: %w", err)

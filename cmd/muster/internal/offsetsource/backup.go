@@ -20,7 +20,6 @@ import (
 	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/internal/inspect/backupinfo"
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/transfer"
@@ -103,12 +102,12 @@ func parseBackup(root registry.Root, kvs []registry.KV, groups []string) *backup
 		}
 		if topic, number, state, ok, _ := root.ParsePartitionState(kv); ok {
 			b.epochs[groupapi.Partition{Topic: topic, Number: number}] = state.LeaderEpoch
-			if topic == private.OffsetsTopic && state.InEtcd() {
+			if topic == registry.OffsetsTopic && state.InEtcd() {
 				inEtcd++
 			}
 		}
 	}
-	b.onDisk = inEtcd < len(b.topics[private.OffsetsTopic].Partitions)
+	b.onDisk = inEtcd < len(b.topics[registry.OffsetsTopic].Partitions)
 	var contents backupinfo.Contents
 	for _, kv := range kvs {
 		at, group := root.Locate(kv.Key), contents.Add(root, kv)
@@ -210,7 +209,7 @@ func (b *backup) gapOf(group string) string {
 	case b.inKafka:
 		return "that are committed to Kafka"
 	case b.onDisk:
-		return "in " + private.OffsetsTopic + ", which was on the daemons' disks"
+		return "in " + registry.OffsetsTopic + ", which was on the daemons' disks"
 	}
 	return ""
 }

@@ -24,7 +24,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/settings"
 	"github.com/muster-io/muster/cmd/muster/internal/waits"
 	"github.com/muster-io/muster/internal/base/outflow"
-	"github.com/muster-io/muster/internal/group/strategy"
+	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/rebalance/membership"
 )
@@ -48,7 +48,7 @@ func Command() *cli.Command {
 		&cli.IntFlag{Name: "streams", Value: 1, Usage: "how many partitions of a topic, or of all that --include and --exclude choose, are handled at a time; with --exec, how many commands run at a time; also the member's weight"},
 		&cli.BoolFlag{Name: "from-beginning", Usage: "start at the smallest offset in partitions without a committed offset, which is the default; a group starts at the end with --set auto.offset.reset=latest"},
 		&cli.StringFlag{Name: "isolation-level", Value: string(consumer.ReadCommitted), Usage: "read_committed, or read_uncommitted to print the records of open and aborted transactions too"},
-		&cli.StringFlag{Name: "strategy", Usage: "how the group assigns partitions: " + strings.Join(strategy.Names(), ", ") + "; or a comma-separated list in order of preference (default: range)"},
+		&cli.StringFlag{Name: "strategy", Usage: "how the group assigns partitions: " + strings.Join(rebalance.Strategies(), ", ") + "; or a comma-separated list in order of preference (default: range)"},
 		&cli.StringFlag{Name: "format", Aliases: []string{"f"}, Value: `%s\n`, Usage: `how to print a record: %t topic, %p partition, %o offset, %k key, %s value, %h headers, %T timestamp, %f fencing token, %N time now in ns, \n, \t`},
 		// MUSTER_OUTPUT is set for the tables of other commands, and must not change records.
 		&cli.StringSliceFlag{Name: "output", Config: cmdline.Trimmed(), Aliases: []string{"o"}, DefaultText: "text", Usage: "text, or json for one object per line; as in kcat, -o also takes the values of --offset, and s@MS and e@MS for --since and --until"},

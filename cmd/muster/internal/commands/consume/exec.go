@@ -16,7 +16,6 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/batchexec"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/rebalance/run"
@@ -124,7 +123,7 @@ func batchWait(c *cli.Command) time.Duration {
 // of the remaining records, and returns that part if its command fails.
 type executor struct {
 	*recordPrinter
-	runner   batchexec.Runner
+	runner   *run.BatchRunner
 	grace    time.Duration
 	stopping <-chan struct{}
 	streams  chan struct{} // has a token for each busy stream
@@ -146,10 +145,10 @@ type admission struct {
 	finished bool
 }
 
-// StopLimit implements batchexec.Gate.
-func (e *executor) StopLimit() time.Duration { return e.grace + batchexec.LeaveMargin }
+// StopLimit implements consumer.Gate.
+func (e *executor) StopLimit() time.Duration { return e.grace + run.LeaveMargin }
 
-// Isolates implements batchexec.Gate. The records before a refused one are still finished.
+// Isolates implements consumer.Gate. The records before a refused one are still finished.
 func (e *executor) Isolates(value []byte) bool { return e.lines && bytes.IndexByte(value, '\n') >= 0 }
 
 var errNewline = errors.New(`the value has a newline, so the command would take it for several records; ` +
@@ -166,7 +165,7 @@ func (e *executor) refuse(r *consumer.Record) error {
 	return consumer.ErrStop
 }
 
-// Admit implements batchexec.Gate.
+// Admit implements consumer.Gate.
 func (e *executor) Admit(o *membership.Ownership, records int) (admitted int, done func()) {
 	select {
 	case e.streams <- struct{}{}:

@@ -17,7 +17,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/offsetsource"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/inspect/mixing"
+	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/migrate"
 	"github.com/muster-io/muster/registry"
@@ -257,7 +257,7 @@ func readMigrationStatus(ctx context.Context, m *migrate.Migrator, group string)
 	}
 	s := &migrationStatus{Status: status}
 	if s.Phase == registry.StorageDual && slices.ContainsFunc(s.Members, func(m migrate.MemberStatus) bool { return m.ZooKeeper }) {
-		s.Unmixable, err = mixing.ReadObstacle(ctx, m.Store, m.Root, group)
+		s.Unmixable, err = groups.ReadMixingObstacle(ctx, m.Store, m.Root, group)
 	}
 	if err != nil {
 		return nil, err

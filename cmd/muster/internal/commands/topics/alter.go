@@ -20,7 +20,6 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/topicadmin"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/placement"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -87,7 +86,7 @@ func alterTopic(ctx context.Context, c *cli.Command) error {
 			}
 			unhonoured(cl, set)
 		}
-		if _, named := set[registry.SettingStore]; name == private.OffsetsTopic && (named || slices.Contains(remove, registry.SettingStore)) {
+		if _, named := set[registry.SettingStore]; name == registry.OffsetsTopic && (named || slices.Contains(remove, registry.SettingStore)) {
 			defer output.Notice(c, "%s", nextMove(before, out.Config[registry.SettingStore]))
 		}
 		return output.Show(c, out, func(w io.Writer) { printAltered(w, out, set, remove) })
@@ -123,7 +122,7 @@ func addPartitions(ctx context.Context, c *cli.Command, cl *connect.Client, out 
 	if err != nil {
 		return err
 	}
-	if out.Topic == private.OffsetsTopic {
+	if out.Topic == registry.OffsetsTopic {
 		output.Notice(c, "groups stay in the first %d partitions; the new ones stay empty", rec.GroupPartitions())
 	}
 	out.Added = len(rec.Partitions) - out.Partitions

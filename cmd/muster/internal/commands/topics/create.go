@@ -19,7 +19,6 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/cmd/muster/internal/topicadmin"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -44,7 +43,7 @@ func createTopic(ctx context.Context, c *cli.Command) error {
 	if err != nil {
 		return cmdline.WrongUse("--topic-id: %w: want the topic_id in the daemon's log", err)
 	}
-	if name == private.ShareStateTopic && id == uuid.Nil { // with an id, it restores a lost record
+	if name == registry.ShareStateTopic && id == uuid.Nil { // with an id, it restores a lost record
 		output.Say(c.ErrWriter, "warning: the daemons create %s as an internal topic, and refuse share groups while an ordinary one has that name", name)
 	}
 	noLog := c.Bool("no-log")
@@ -63,7 +62,7 @@ func createTopic(ctx context.Context, c *cli.Command) error {
 		}
 		cl.Warn(bad)
 		_, chosen := config[registry.SettingStore]
-		unasked := name == private.OffsetsTopic && !chosen && topicadmin.SuitsEtcdStore(ctx, cl, brokers)
+		unasked := name == registry.OffsetsTopic && !chosen && topicadmin.SuitsEtcdStore(ctx, cl, brokers)
 		if unasked {
 			config[registry.SettingStore] = registry.StoreEtcd
 		}

@@ -1,4 +1,4 @@
-package layout_test
+package registry_test
 
 import (
 	"io/fs"
@@ -7,14 +7,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-io/muster/internal/layout"
+	"github.com/muster-io/muster/registry"
 )
 
-// A key that Branch does not know would be missing from the backups.
+// A key that KeyBranch does not know would be missing from the backups.
 func TestEachKeyInTheSourceIsOwn(t *testing.T) {
 	literal := regexp.MustCompile(`"(/(?:admin|brokers|cluster|config|coordination|producer_ids|zookeeper)/\w+)|(Coordination)\(\) ?\+ ?"(\w+)`)
 	withoutKey := map[string]bool{"/config/changes": true, "/zookeeper/quota": true} // the ZooKeeper port only shows them
-	module, seen := os.DirFS("../.."), 0
+	module, seen := os.DirFS(".."), 0
 	for _, dir := range []string{"broker", "cmd", "internal", "offsets", "rebalance", "registry"} {
 		err := fs.WalkDir(module, dir, func(file string, _ fs.DirEntry, err error) error {
 			if err != nil || !strings.HasSuffix(file, ".go") || strings.HasSuffix(file, "_test.go") {
@@ -26,7 +26,7 @@ func TestEachKeyInTheSourceIsOwn(t *testing.T) {
 				if m[2] != "" {
 					path = "/coordination/" + m[3]
 				}
-				if _, own := layout.Branch(path); !own && !withoutKey[path] {
+				if _, own := registry.KeyBranch(path); !own && !withoutKey[path] {
 					t.Errorf("%s names %s; add it to ownNames", file, path)
 				}
 				seen++

@@ -1,4 +1,5 @@
-package rebalance
+// Package javaregexp reads the regular expressions of Java, in which the consumers of Kafka write their filters of topics.
+package javaregexp
 
 import (
 	"errors"
@@ -9,16 +10,16 @@ import (
 	"unicode"
 )
 
-// javaRegexp translates a regular expression of java.util.regex into one for package regexp2.
+// Translate translates a regular expression of java.util.regex into one for package regexp2.
 // Both match the same topic names, which are ASCII without control characters. linear reports
-// whether package regexp can match the result too. javaRegexp refuses what Java refuses, and
+// whether package regexp can match the result too. Translate refuses what Java refuses, and
 // also what differs between versions of Java or exists only in new ones.
 //
 // Every character class becomes a plain set of characters, and every flag is applied here, so
 // that the result has nothing on which the regexp engines differ.
-func javaRegexp(regex string) (translated string, linear bool, err error) {
-	if len(regex) > maxRegexp {
-		return "", false, fmt.Errorf("longer than %d bytes", maxRegexp)
+func Translate(regex string) (translated string, linear bool, err error) {
+	if len(regex) > MaxLength {
+		return "", false, fmt.Errorf("longer than %d bytes", MaxLength)
 	}
 	p := &javaParser{in: javaUnquote([]rune(regex)), names: map[string]int{}, linear: true}
 	translated, err = p.alternatives()
@@ -32,7 +33,8 @@ func javaRegexp(regex string) (translated string, linear bool, err error) {
 // person writes. They stop a generated expression from exhausting the memory of every member of
 // the group.
 const (
-	maxRegexp  = 10_000
+	// MaxLength is the size in bytes of the longest expression.
+	MaxLength  = 10_000
 	maxNesting = 250
 )
 

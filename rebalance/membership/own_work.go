@@ -1,9 +1,8 @@
-// Package reporting has what Muster's own kinds of Work tell their membership, beyond the
-// released interface membership.Work.
-package reporting
+package membership
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -14,40 +13,46 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// Patience is how long a member waits for the application before it logs a warning.
-const Patience = 5 * time.Second
+// This file has what Muster's own kinds of Work tell their membership. It is not for users. Users implement
+// Work, so these methods cannot be part of it.
 
-// Fallible is a Work that leaves the group after an error of the application.
-type Fallible interface {
+// ErrNotStarted means that a hand-over or a stop has come before the command of a batch could start. That is no failure.
+var ErrNotStarted = errors.New("the command was not started")
+
+// WarnAfter is how long a member waits for the application before it logs a warning.
+const WarnAfter = 5 * time.Second
+
+// FallibleWork is not for users. It is a Work that leaves the group after an error of the application.
+type FallibleWork interface {
 	// Failed reports whether an error has made the Work leave.
 	Failed() bool
 	// Failure returns that error for the group's history, or nil if the history is not to have one.
 	Failure() []history.Cause
 }
 
-// Retrier is a Work that keeps a partition after an error of the application, and tries again.
-type Retrier interface {
+// RetryingWork is not for users. It is a Work that keeps a partition after an error of the application, and tries again.
+type RetryingWork interface {
 	// Failing returns the Board on which the Work lists the partitions that keep failing, or nil
 	// if it does not retry. It is called once, before the member registers.
 	Failing() *retry.Board
 }
 
-// Parent is a Work that may run in descendants of the process, which can outlive it.
-type Parent interface {
+// ParentWork is not for users. It is a Work that may run in descendants of the process, which can outlive it.
+type ParentWork interface {
 	// Tree returns nil if all work runs in the process itself.
 	Tree() *deathwatch.Tree
 	// StopLimit returns how long a stop may take before its ownerships end, or 0 for the default.
 	StopLimit() time.Duration
 }
 
-// Outlaster is a Work whose Drain returns when the ownership ends, even if the application's code still runs.
-type Outlaster interface {
+// OutlastingWork is not for users. It is a Work whose Drain returns when the ownership ends, even if the application's code still runs.
+type OutlastingWork interface {
 	// FollowWork returns the wait for the end of all that runs for an owned partition. The member's loop calls it.
 	FollowWork(p registry.Partition) Wait
 }
 
-// Producer is a Work whose checkpoints stand for output that can be lost.
-type Producer interface {
+// ProducingWork is not for users. It is a Work whose checkpoints stand for output that can be lost.
+type ProducingWork interface {
 	// AllowsCheckpoints is called before checkpoints are stored. They are dropped if it returns false, and the Work must then end the run.
 	AllowsCheckpoints() bool
 }
@@ -70,14 +75,14 @@ func WaitFor[T any](done <-chan T) Wait {
 	}
 }
 
-// Requester is a Work with requests of its own, which it ends while the member has no session.
-type Requester interface {
+// RequestingWork is not for users. It is a Work with requests of its own, which it ends while the member has no session.
+type RequestingWork interface {
 	// SessionLost is called after all ownerships of a session have ended.
 	SessionLost()
 }
 
-// Reader is a Work that reads records. Any goroutine may call its methods.
-type Reader interface {
+// ReadingWork is not for users. It is a Work that reads records. Any goroutine may call its methods.
+type ReadingWork interface {
 	// Unfinished returns the offset of the partition's first unfinished record, if the application has any.
 	Unfinished(p registry.Partition) (offset int64, ok bool)
 	// LastCommit reports whether only the partition's last commit is left to do, and why its latest attempt has failed.

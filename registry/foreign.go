@@ -1,4 +1,4 @@
-package layout
+package registry
 
 import (
 	"encoding/json"
@@ -22,9 +22,9 @@ var ownNames = map[string][]string{
 	"zookeeper":    {"nodes", "ports", "refusals", "sessions", "stats"},
 }
 
-// Branch returns the beginning of a path that decides whether its key is Muster's own, and that answer. All
+// KeyBranch returns the beginning of a path that decides whether its key is Muster's own, and that answer. All
 // keys below a branch share the answer. The path is relative to the root.
-func Branch(path string) (branch string, own bool) {
+func KeyBranch(path string) (branch string, own bool) {
 	rest, absolute := strings.CutPrefix(path, "/")
 	if !absolute {
 		return path, false
@@ -40,16 +40,16 @@ func Branch(path string) (branch string, own bool) {
 }
 
 // MayBeForeign reports whether IsForeign needs more than the key's name. Only the root "/" is shared with other programs.
-func MayBeForeign[R ~string](root R, key string) bool {
+func MayBeForeign(root Root, key string) bool {
 	if root != "" {
 		return false
 	}
-	_, own := Branch(key)
+	_, own := KeyBranch(key)
 	return !own
 }
 
-// Enrollments is the path of the keys in which the daemons enroll; see package daemons.
-const Enrollments = "/cluster/daemons/"
+// EnrollmentsPath is the path of the keys in which the daemons enroll; see package daemons.
+const EnrollmentsPath = "/cluster/daemons/"
 
 // MayEmbedEtcd reports whether a daemon's enrollment does not say that its etcd is external. One such daemon
 // keeps the foreign keys in the backups: workers may have their state in an embedded etcd, and nothing else backs that up.
@@ -60,8 +60,8 @@ func MayEmbedEtcd(enrollment []byte) bool {
 	return json.Unmarshal(enrollment, &daemon) != nil || !daemon.ExternalEtcd
 }
 
-// A Candidate is what IsForeign needs to know of a key.
-type Candidate struct {
+// A ForeignCandidate is what IsForeign needs to know of a key.
+type ForeignCandidate struct {
 	Key     string
 	Value   []byte // needed only if the key HasSpoutName
 	Created int64  // the key's create revision
@@ -72,7 +72,7 @@ type Candidate struct {
 // IsForeign reports whether a key belongs to another program: it is not Muster's own, and was not written through
 // the ZooKeeper port. The port writes metadata with each node. Metadata that is older than the key is left from an
 // earlier node. The offsets that "muster cutover copy-spout" writes have none, so they are known by their form.
-func IsForeign[R ~string](root R, c Candidate) bool {
+func IsForeign(root Root, c ForeignCandidate) bool {
 	return MayBeForeign(root, c.Key) && c.Described < c.Created && SpoutTopic(c.Key, c.Value) == ""
 }
 
