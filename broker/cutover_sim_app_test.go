@@ -27,7 +27,6 @@ import (
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/oldzk/fakezk"
-	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -50,18 +49,18 @@ type app struct {
 	wasAtKafka bool
 
 	// The estate's lock covers these.
-	next, highest map[groupapi.Partition]int64 // the first record that it should read, and that it never has
-	restored      bool                         // so its last reset may or may not count
+	next, highest map[registry.TopicPartition]int64 // the first record that it should read, and that it never has
+	restored      bool                              // so its last reset may or may not count
 	repeated      int64
-	expired       map[groupapi.Partition]bool  // Kafka has expired a commit of its own client
-	unprotected   bool                         // it has started at Kafka while Muster did not have it
-	skipped       map[groupapi.Partition]int64 // the first record that no consumer has read for such a reason, since the last check
-	uncopied      bool                         // it began at Muster and has come back from Kafka, so Kafka's offsets are not Muster's to replace
-	expires       bool                         // the operator has let its offsets expire as usual
-	born          bool                         // it began at Muster, at the ends of the logs
-	offsetless    bool                         // it has lacked an offset of a partition with records
-	overtaken     bool                         // the log has dropped records that it had not read
-	bypasses      bool                         // its last consumer started in ZooKeeper, or at Kafka while Muster did not have it
+	expired       map[registry.TopicPartition]bool  // Kafka has expired a commit of its own client
+	unprotected   bool                              // it has started at Kafka while Muster did not have it
+	skipped       map[registry.TopicPartition]int64 // the first record that no consumer has read for such a reason, since the last check
+	uncopied      bool                              // it began at Muster and has come back from Kafka, so Kafka's offsets are not Muster's to replace
+	expires       bool                              // the operator has let its offsets expire as usual
+	born          bool                              // it began at Muster, at the ends of the logs
+	offsetless    bool                              // it has lacked an offset of a partition with records
+	overtaken     bool                              // the log has dropped records that it had not read
+	bypasses      bool                              // its last consumer started in ZooKeeper, or at Kafka while Muster did not have it
 }
 
 // A kind is the old client of an app. The zero kind is the JVM consumer.
@@ -106,8 +105,8 @@ func (e *estate) newbornApp(group string) *app {
 
 func (e *estate) addApp(k kind, group string, job bool) *app {
 	a := &app{e: e, group: group, job: job, kind: k, pods: map[string]*pod{},
-		next: map[groupapi.Partition]int64{}, highest: map[groupapi.Partition]int64{}, expired: map[groupapi.Partition]bool{},
-		skipped: map[groupapi.Partition]int64{}}
+		next: map[registry.TopicPartition]int64{}, highest: map[registry.TopicPartition]int64{}, expired: map[registry.TopicPartition]bool{},
+		skipped: map[registry.TopicPartition]int64{}}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.apps = append(e.apps, a)
@@ -125,7 +124,7 @@ func (a *app) loseOffset() {
 
 // read handles all records of a partition from an offset on, and checks that none is skipped.
 func (a *app) read(topic string, number int32, offset int64) int64 {
-	p, log := groupapi.Partition{Topic: topic, Number: number}, a.e.kafka.PartitionInfo(topic, number)
+	p, log := registry.TopicPartition{Topic: topic, Number: number}, a.e.kafka.PartitionInfo(topic, number)
 	from := offset
 	if offset < log.LogStartOffset {
 		from = log.HighWatermark
@@ -301,7 +300,7 @@ func (a *app) runGoClient(ctx context.Context, dial zk.Dialer, p *pod) {
 	dir, timestamp, brokers := "/consumers/"+a.group, "1", a.brokers
 	p.ready.Store(true)
 	for ok := true; ok; ok = pause.Sleep(ctx, 2*time.Second) {
-		conn, offsets := connectOld(dial), map[groupapi.Partition]int64{}
+		conn, offsets := connectOld(dial), map[registry.TopicPartition]int64{}
 		if a.lookalike {
 			timestamp = `"1"`
 			_ = createNode(conn, dir+"/api/rebalance", "", 0) // it may exist
@@ -337,7 +336,7 @@ func (a *app) runGoClient(ctx context.Context, dial zk.Dialer, p *pod) {
 	}
 }
 
-func (a *app) offsetNode(p groupapi.Partition) string {
+func (a *app) offsetNode(p registry.TopicPartition) string {
 	return "/consumers/" + a.group + "/" + cmp.Or(a.sparkDir, "offsets") + "/" + p.String()
 }
 
@@ -369,8 +368,8 @@ func (a *app) runSpark(ctx context.Context, dial zk.Dialer, p *pod) {
 	}
 }
 
-func (a *app) readSerialized(conn *zk.Conn) (map[groupapi.Partition]int64, error) {
-	offsets := map[groupapi.Partition]int64{}
+func (a *app) readSerialized(conn *zk.Conn) (map[registry.TopicPartition]int64, error) {
+	offsets := map[registry.TopicPartition]int64{}
 	for _, log := range estateLogs {
 		value, _, err := conn.Get(a.offsetNode(log))
 		if err != nil && err != zk.ErrNoNode {
@@ -417,7 +416,7 @@ func (a *app) runAtKafka(ctx context.Context, c *kgo.Client, p *pod) {
 }
 
 func (a *app) readAtKafka(ctx context.Context, b *kgo.Broker, m *kmsg.JoinGroupResponse) {
-	positions, g := map[groupapi.Partition]int64{}, a.e.kafka.GroupInfo(a.group)
+	positions, g := map[registry.TopicPartition]int64{}, a.e.kafka.GroupInfo(a.group)
 	for _, p := range estateLogs {
 		if c, exists := g.Commits[p.Topic][p.Number]; m.LeaderID == m.MemberID && exists {
 			positions[p] = c.Offset
@@ -438,7 +437,7 @@ func (a *app) readAtKafka(ctx context.Context, b *kgo.Broker, m *kmsg.JoinGroupR
 	}
 }
 
-func kafkaCommit(group, member string, generation int32, p groupapi.Partition, offset int64) *kmsg.OffsetCommitRequest {
+func kafkaCommit(group, member string, generation int32, p registry.TopicPartition, offset int64) *kmsg.OffsetCommitRequest {
 	return &kmsg.OffsetCommitRequest{Group: group, MemberID: member, Generation: generation, Topics: []kmsg.OffsetCommitRequestTopic{{Topic: p.Topic,
 		Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Partition: p.Number, Offset: offset, LeaderEpoch: -1, Metadata: new(byClient)}}}}}
 }

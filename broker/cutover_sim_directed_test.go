@@ -183,7 +183,7 @@ var cutoverCases = map[string]func(*estate, *app){
 	"offsets.storage=kafka": func(e *estate, switched *app) {
 		a := &app{e: e, group: "stored"}
 		e.mu.Lock()
-		a.expired, e.apps = map[groupapi.Partition]bool{}, append(e.apps, a)
+		a.expired, e.apps = map[registry.TopicPartition]bool{}, append(e.apps, a)
 		e.mu.Unlock()
 		e.old.Put("/consumers/stored/owners/busy", "")
 		for offset := range int64(2) {
@@ -606,8 +606,8 @@ func (a *app) wantMarks(what string, good func(metadata string) bool) {
 }
 
 // lastingOffsets returns those of the group's offsets that Kafka does not expire.
-func (a *app) lastingOffsets() map[groupapi.Partition]int64 {
-	commits, found := a.e.kafka.GroupInfo(a.group).Commits, map[groupapi.Partition]int64{}
+func (a *app) lastingOffsets() map[registry.TopicPartition]int64 {
+	commits, found := a.e.kafka.GroupInfo(a.group).Commits, map[registry.TopicPartition]int64{}
 	a.e.mu.Lock()
 	defer a.e.mu.Unlock()
 	for _, p := range estateLogs {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/inspect/survey"
-	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
 )
 
 // This file has the end of a simulated cut-over: verify, accept, finish, and the life after Muster.
@@ -66,7 +66,7 @@ func (a *app) followVerify() {
 func (a *app) mayHaveLost() bool {
 	a.e.mu.Lock()
 	defer a.e.mu.Unlock()
-	return a.unprotected || a.offsetless || a.overtaken || a.uncopied || a.e.restored || slices.ContainsFunc(estateLogs, func(p groupapi.Partition) bool { return a.expired[p] })
+	return a.unprotected || a.offsetless || a.overtaken || a.uncopied || a.e.restored || slices.ContainsFunc(estateLogs, func(p registry.TopicPartition) bool { return a.expired[p] })
 }
 
 func (e *estate) finish() *survey.Ending {

@@ -19,6 +19,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/migrate"
+	"github.com/muster-io/muster/registry"
 )
 
 // losses has the ways in which a resting group can lose its place in a topic with one partition.
@@ -28,21 +29,21 @@ var losses = map[string]func(a *app, topic string){
 		time.Sleep(6 * time.Second)
 		a.e.must(a.e.kafka.DeleteTopic(topic))
 		a.e.must(a.e.kafka.CreateTopic(topic, 1, nil))
-		a.e.produceAnew(groupapi.Partition{Topic: topic})
+		a.e.produceAnew(registry.TopicPartition{Topic: topic})
 	},
 	"a partition is added": func(a *app, topic string) {
 		count := int32(len(a.e.kafka.PartitionInfos(topic)))
 		_, err := a.e.direct.Request(a.e.ctx, &kmsg.CreatePartitionsRequest{Topics: []kmsg.CreatePartitionsRequestTopic{{Topic: topic, Count: count + 1}}})
 		a.e.must(err)
-		a.e.produceAnew(groupapi.Partition{Topic: topic, Number: count})
+		a.e.produceAnew(registry.TopicPartition{Topic: topic, Number: count})
 	},
 	"the log drops records": func(a *app, topic string) {
-		a.e.produceAnew(groupapi.Partition{Topic: topic})
+		a.e.produceAnew(registry.TopicPartition{Topic: topic})
 		a.e.must(a.e.kafka.DeleteRecords(topic, 0, a.e.kafka.PartitionInfo(topic, 0).HighWatermark-1))
 	},
 	"Kafka deletes the offset": func(a *app, topic string) {
 		a.deleteOffsetAtKafka(topic)
-		a.e.produceAnew(groupapi.Partition{Topic: topic})
+		a.e.produceAnew(registry.TopicPartition{Topic: topic})
 	},
 }
 
@@ -53,7 +54,7 @@ func (a *app) deleteOffsetAtKafka(topic string) {
 }
 
 // produceAnew writes three records to a partition that the estate's producer may not know yet.
-func (e *estate) produceAnew(p groupapi.Partition) {
+func (e *estate) produceAnew(p registry.TopicPartition) {
 	e.direct.PurgeTopicsFromClient(p.Topic)
 	e.produce(p, p, p)
 }
@@ -112,7 +113,7 @@ func TestCutoverWatchesATopicThatIsFirstReadAtKafka(t *testing.T) {
 			a.migrate(migrate.Migrate, nil)
 			a.deploy(cutover.Kafka)
 			a.stop()
-			later := groupapi.Partition{Topic: "later"}
+			later := registry.TopicPartition{Topic: "later"}
 			e.must(e.kafka.CreateTopic(later.Topic, 1, nil))
 			e.produceAnew(later)
 			_, err := e.direct.Request(e.ctx, kafkaCommit(a.group, "", -1, later, 3))
@@ -258,7 +259,7 @@ func TestCutoverWithAnOffsetPastTheEndOfTheLog(t *testing.T) {
 }
 
 func TestCutoverWatchesASubscribedTopicWithoutCommits(t *testing.T) {
-	later := groupapi.Partition{Topic: "later"}
+	later := registry.TopicPartition{Topic: "later"}
 	kafkaClientAt := func(address string) func(*estate, *app) func() {
 		return func(e *estate, a *app) (stop func()) {
 			a.migrate(migrate.Migrate, nil)
@@ -304,7 +305,7 @@ func TestCutoverWatchesASubscribedTopicWithoutCommits(t *testing.T) {
 
 // The consumers in ZooKeeper know only the offsets that a return gives them, and no daemon watches them afterwards.
 func TestCutoverReturnFromKafka(t *testing.T) {
-	later := groupapi.Partition{Topic: "later"}
+	later := registry.TopicPartition{Topic: "later"}
 	readsLaterAtKafka := func(e *estate, a *app) {
 		a.runAtKafkaAndStop()
 		e.must(e.kafka.CreateTopic(later.Topic, 1, nil))
@@ -373,7 +374,7 @@ func TestCutoverReturnFromKafka(t *testing.T) {
 
 // A consumer without an offset starts at the log's end, and reads that end only some time after the move.
 func TestCutoverWithFirstRecordsDuringARoll(t *testing.T) {
-	later := groupapi.Partition{Topic: "later"}
+	later := registry.TopicPartition{Topic: "later"}
 	cases := map[string]func(*estate, *app){}
 	for after, want := range map[time.Duration]cutover.Result{time.Second: cutover.Unknown, 30 * time.Second: cutover.Intact} {
 		cases[fmt.Sprint("after ", after)] = func(e *estate, a *app) {

@@ -19,6 +19,7 @@ import (
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/migrate"
 	"github.com/muster-io/muster/offsets/transfer"
+	"github.com/muster-io/muster/registry"
 )
 
 // A simulated operator migrates a service and a job. At each step it follows the NEXT column of the
@@ -102,7 +103,7 @@ func (a *app) slip() {
 // pause lets twice the retention pass. Meanwhile the logs drop what all groups had read before.
 func (e *estate) pause() {
 	e.note("pause")
-	read := map[groupapi.Partition][]int64{}
+	read := map[registry.TopicPartition][]int64{}
 	e.mu.Lock()
 	for _, a := range e.apps {
 		for _, p := range estateLogs {
@@ -312,7 +313,7 @@ func (a *app) resetBy(reset transfer.Reset) {
 			e.mu.Lock()
 			a.restored = false
 			for _, r := range plan.Rows {
-				a.next[groupapi.Partition{Topic: r.Topic, Number: r.Partition}] = *cmp.Or(r.InTopic.After, r.Registry.After)
+				a.next[registry.TopicPartition{Topic: r.Topic, Number: r.Partition}] = *cmp.Or(r.InTopic.After, r.Registry.After)
 			}
 			e.mu.Unlock()
 		}

@@ -489,7 +489,7 @@ var verdictCases = map[string]func(*estate, *app){
 		_ = membership.Run(ctx, cfg, func(ctx context.Context, _ *membership.Ownership) error { <-ctx.Done(); return nil }) // it ends with ctx
 		a.wantObstacles()
 		e.must(e.kafka.CreateTopic("busy-too", 1, nil))
-		e.produce(groupapi.Partition{Topic: "busy-too"})
+		e.produce(registry.TopicPartition{Topic: "busy-too"})
 		time.Sleep(time.Minute)
 		a.wantObstacles(survey.NoOffset)
 		e.finishByNext()

@@ -47,10 +47,10 @@ const (
 )
 
 // A producer writes to busy all the time, and to quiet only between the operator's steps.
-var estateLogs = []groupapi.Partition{{Topic: "busy"}, {Topic: "busy", Number: 1}, {Topic: "quiet"}}
+var estateLogs = []registry.TopicPartition{{Topic: "busy"}, {Topic: "busy", Number: 1}, {Topic: "quiet"}}
 
 // formerLog is one that some groups read long ago. The log has dropped their offset.
-var formerLog = groupapi.Partition{Topic: "former"}
+var formerLog = registry.TopicPartition{Topic: "former"}
 
 // An estate is two whole daemons between a fake ZooKeeper and a fake Kafka, in virtual time.
 type estate struct {
@@ -104,7 +104,7 @@ type rest struct {
 
 type committed struct {
 	group     string
-	partition groupapi.Partition
+	partition registry.TopicPartition
 	offset    int64
 	metadata  string
 }
@@ -192,7 +192,7 @@ func (e *estate) startKafka() {
 	})
 	e.direct = e.kafkaClient()
 	e.produce(estateLogs...)
-	e.produce(slices.Repeat([]groupapi.Partition{formerLog}, 30)...)
+	e.produce(slices.Repeat([]registry.TopicPartition{formerLog}, 30)...)
 	e.must(e.kafka.DeleteRecords(formerLog.Topic, 0, 5))
 	e.work.Go(func() {
 		for pause.Sleep(e.ctx, 3*time.Second) {
@@ -207,7 +207,7 @@ func (e *estate) startKafka() {
 	})
 }
 
-func (e *estate) produce(logs ...groupapi.Partition) {
+func (e *estate) produce(logs ...registry.TopicPartition) {
 	for _, p := range logs {
 		e.direct.ProduceSync(e.ctx, &kgo.Record{Topic: p.Topic, Partition: p.Number})
 	}
@@ -263,7 +263,7 @@ func (e *estate) observe(req kmsg.Request) {
 	case *kmsg.OffsetCommitRequest:
 		for _, t := range r.Topics {
 			for _, p := range t.Partitions {
-				c := committed{r.Group, groupapi.Partition{Topic: t.Topic, Number: p.Partition}, p.Offset, *cmp.Or(p.Metadata, new(""))}
+				c := committed{r.Group, registry.TopicPartition{Topic: t.Topic, Number: p.Partition}, p.Offset, *cmp.Or(p.Metadata, new(""))}
 				e.lasting[c] = r.Version <= 4 && r.RetentionTimeMillis > (365*24*time.Hour).Milliseconds()
 			}
 		}

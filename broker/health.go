@@ -6,7 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/internal/base/monitor"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/checkup"
@@ -252,7 +251,7 @@ func (d *Daemon) offsetsError() error {
 	}
 	topic, _ := d.state.Snapshot().Topics.Get(d.host.Topic())
 	for _, p := range topic.Partitions {
-		e := d.logs.Get(logs.ID{Topic: topic.Name, Partition: p.Number})
+		e := d.logs.Get(registry.TopicPartition{Topic: topic.Name, Number: p.Number})
 		if e == nil {
 			continue
 		}

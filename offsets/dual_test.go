@@ -63,7 +63,7 @@ func TestDualFetchErrors(t *testing.T) {
 		write(t, st, registry.Put(group.Offset(partition(0)), []byte("42"), 0))
 		write(t, st, registry.Put(group.Offset(partition(1)), []byte("garbage"), 0))
 		c.Set("orders", 1, 42)
-		c.Script(fetchKey, offsetstest.Answer{Codes: map[offsetstest.Partition]int16{{Topic: "orders", Number: 0}: 3}})
+		c.Script(fetchKey, offsetstest.Answer{Codes: map[registry.TopicPartition]int16{{Topic: "orders", Number: 0}: 3}})
 		got, err := o.Fetch(t.Context(), claims(5, 0, 1, 2))
 		if err != nil || got[0].Err == nil || got[1].Err == nil || got[2].Err != nil || got[2].Offset != offsets.None {
 			t.Error(got, err)
@@ -125,7 +125,7 @@ func TestDualCommitIsInBothOrNotAcknowledged(t *testing.T) {
 func TestDualFenced(t *testing.T) {
 	withDual(t, func(t *testing.T, c *offsetstest.Coordinator, o *offsets.Dual, st *memory.Store) {
 		old := own(t, st, 0, 1)
-		c.Script(commitKey, offsetstest.Answer{Codes: map[offsetstest.Partition]int16{{Topic: "orders", Number: 1}: 22}})
+		c.Script(commitKey, offsetstest.Answer{Codes: map[registry.TopicPartition]int16{{Topic: "orders", Number: 1}: 22}})
 		write(t, st, registry.Delete(group.Owner(partition(0))))
 		first := old - 1
 		out, err := o.Commit(t.Context(), []offsets.Commit{{Partition: partition(0), Offset: 1, Token: first}, {Partition: partition(1), Offset: 1, Token: old}})

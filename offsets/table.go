@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/google/uuid"
+
+	"github.com/muster-io/muster/registry"
 )
 
 // A Record is a record to append to the offsets topic. A nil Value is a tombstone.
@@ -41,9 +43,9 @@ type Table struct {
 	base      uint64 // the number of changes before pending[0]
 	changes   uint64 // how many numbers Table.name gives to changes before it reuses them
 
-	floors  map[string]map[topicPartition]Fence
-	forgets uint64                                    // how many fences were ever removed from floors
-	former  map[string]map[topicPartition]formerFloor // fences removed from floors, or inherited from an earlier table
+	floors  map[string]map[registry.TopicPartition]Fence
+	forgets uint64                                             // how many fences were ever removed from floors
+	former  map[string]map[registry.TopicPartition]formerFloor // fences removed from floors, or inherited from an earlier table
 
 	offsets int // the number of offsets, even above the watermark; alive counts their groups
 	alive   int
@@ -131,8 +133,8 @@ func NewTable(maxMetadata int) *Table {
 		groups:      map[string]*group{},
 		names:       map[string]*topicName{},
 		byID:        map[uuid.UUID]uint32{},
-		floors:      map[string]map[topicPartition]Fence{},
-		former:      map[string]map[topicPartition]formerFloor{},
+		floors:      map[string]map[registry.TopicPartition]Fence{},
+		former:      map[string]map[registry.TopicPartition]formerFloor{},
 	}
 }
 

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+
+	"github.com/muster-io/muster/registry"
 )
 
 // Code is Kafka's error code for one partition of a response.
@@ -216,9 +218,9 @@ func markSuperseded(list []CommitPartition, codes []Code) {
 	if rising || distinct(list) {
 		return
 	}
-	seen := make(map[topicPartition]struct{}, len(list))
+	seen := make(map[registry.TopicPartition]struct{}, len(list))
 	for i := range slices.Backward(list) {
-		p := topicPartition{list[i].Topic, list[i].Partition}
+		p := registry.TopicPartition{Topic: list[i].Topic, Number: list[i].Partition}
 		if _, again := seen[p]; again {
 			codes[i] = CodeSuperseded
 		}
@@ -272,27 +274,21 @@ func groupRecord(group string, members int64) Record {
 // returns, so that they fit into a batch. If more remain, apply the records and call again.
 const MaxTombstones = 10000
 
-// TopicPartition is a partition of a topic.
-type TopicPartition struct {
-	Topic     string
-	Partition int32
-}
-
 // Delete returns tombstones for those of the partitions for which the group has an offset.
-func (t *Table) Delete(group string, partitions []TopicPartition) []Record {
+func (t *Table) Delete(group string, partitions []registry.TopicPartition) []Record {
 	g := t.groups[group]
 	if g == nil {
 		return nil
 	}
 	d := deletion{group: g}
-	asked := make(map[TopicPartition]struct{}, len(partitions))
+	asked := make(map[registry.TopicPartition]struct{}, len(partitions))
 	for _, p := range partitions {
 		if _, again := asked[p]; again {
 			continue
 		}
 		asked[p] = struct{}{}
 		if j, found := slices.BinarySearchFunc(g.topics, p.Topic, byName); found {
-			if i, found := g.topics[j].find(p.Partition); found {
+			if i, found := g.topics[j].find(p.Number); found {
 				d.add(g.topics[j], i)
 			}
 		}
@@ -332,7 +328,7 @@ func (t *Table) DeleteGroup(group string) (records []Record, more bool) {
 // id or without an id, or all offsets under that name if id is zero. If more is set, apply the
 // records and call again.
 func (t *Table) DropTopic(topic string, id uuid.UUID) (records []Record, more bool) {
-	ofTopic := func(p topicPartition) bool { return p.topic == topic }
+	ofTopic := func(p registry.TopicPartition) bool { return p.Topic == topic }
 	for group := range t.floors {
 		t.forgets += drop(t.floors, group, ofTopic)
 	}

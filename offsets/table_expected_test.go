@@ -7,6 +7,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/registry"
 )
 
 // A commit that expects an offset is stored only where that is the newest one, committed
@@ -41,7 +42,7 @@ func TestTableExpects(t *testing.T) {
 	if got := commit(first, 10, 9); got != offsets.CodeNone {
 		t.Errorf("after a revert: code %d", got)
 	}
-	for _, r := range table.Delete("g", []offsets.TopicPartition{{Topic: "orders"}}) {
+	for _, r := range table.Delete("g", []registry.TopicPartition{{Topic: "orders"}}) {
 		table.Apply(next, r.Key, r.Value)
 		next++
 	}

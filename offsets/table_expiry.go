@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+
+	"github.com/muster-io/muster/registry"
 )
 
 // Without a configured retention, no offset expires. Otherwise an offset expires after its
@@ -169,9 +171,9 @@ func (s *sweep) floors(group string) {
 	switch {
 	case !m.Known:
 	case !m.Some:
-		s.table.sweepFloors(group, func(topicPartition) bool { return true })
+		s.table.sweepFloors(group, func(registry.TopicPartition) bool { return true })
 	case m.Subscribed != nil:
-		s.table.sweepFloors(group, func(p topicPartition) bool { return !m.Subscribed(p.topic) })
+		s.table.sweepFloors(group, func(p registry.TopicPartition) bool { return !m.Subscribed(p.Topic) })
 	}
 }
 

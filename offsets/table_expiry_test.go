@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/registry"
 )
 
 // Field case 16: a timestamp of 0 is 1970, one of -1 is now; each counts from its own. That
@@ -142,7 +143,7 @@ func TestMembersLeftWhileTheTableWasDown(t *testing.T) {
 		t.Error("a group that is not there is written")
 	}
 	l.commit(start, request("g", at("t", 0, 1)))
-	for i, rec := range l.Delete("g", []offsets.TopicPartition{{Topic: "t", Partition: 0}}) {
+	for i, rec := range l.Delete("g", []registry.TopicPartition{{Topic: "t", Number: 0}}) {
 		l.Apply(int64(100+i), rec.Key, rec.Value)
 	}
 	if len(l.Seen("g")) != 0 {

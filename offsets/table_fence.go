@@ -1,12 +1,10 @@
 package offsets
 
-import "strings"
+import (
+	"strings"
 
-// topicPartition is a partition among those of one group.
-type topicPartition struct {
-	topic     string
-	partition int32
-}
+	"github.com/muster-io/muster/registry"
+)
 
 // A floor is the highest [Fence] that the table has seen for a group's partition; lower fences
 // are refused. Floors are only in memory. Without a floor the table does not know the owner,
@@ -39,8 +37,8 @@ type formerFloor struct {
 // A Legacy carries each partition's highest [Fence] from a table to its replacement, so that
 // the new table still refuses delayed requests.
 type Legacy struct {
-	floors map[string]map[topicPartition]Fence
-	former map[string]map[topicPartition]formerFloor
+	floors map[string]map[registry.TopicPartition]Fence
+	former map[string]map[registry.TopicPartition]formerFloor
 }
 
 // Legacy returns the highest [Fence] that the table has seen for each partition, to pass to
@@ -63,10 +61,10 @@ func (t *Table) Inherit(l Legacy) {
 	}
 }
 
-func (t *Table) keep(group string, p topicPartition, f formerFloor) {
+func (t *Table) keep(group string, p registry.TopicPartition, f formerFloor) {
 	of := t.former[group]
 	if of == nil {
-		of = map[topicPartition]formerFloor{}
+		of = map[registry.TopicPartition]formerFloor{}
 		t.former[group] = of
 	}
 	of[p] = f
@@ -75,7 +73,7 @@ func (t *Table) keep(group string, p topicPartition, f formerFloor) {
 // Floor returns the highest fence that the table has seen for a partition, and whether there
 // is one.
 func (t *Table) Floor(group, topic string, partition int32) (Fence, bool) {
-	f, found := t.floors[group][topicPartition{topic, partition}]
+	f, found := t.floors[group][registry.TopicPartition{Topic: topic, Number: partition}]
 	return f, found
 }
 
@@ -84,15 +82,15 @@ func (t *Table) Floor(group, topic string, partition int32) (Fence, bool) {
 func (t *Table) Raise(group, topic string, partition int32, f Fence) {
 	of := t.floors[group]
 	if of == nil {
-		of = map[topicPartition]Fence{}
+		of = map[registry.TopicPartition]Fence{}
 		t.floors[strings.Clone(group)] = of
 	}
-	floor, found := of[topicPartition{topic, partition}]
+	floor, found := of[registry.TopicPartition{Topic: topic, Number: partition}]
 	switch {
 	case !found:
-		of[topicPartition{strings.Clone(topic), partition}] = f
+		of[registry.TopicPartition{Topic: strings.Clone(topic), Number: partition}] = f
 	case floor.Before(f):
-		of[topicPartition{topic, partition}] = f
+		of[registry.TopicPartition{Topic: topic, Number: partition}] = f
 	}
 }
 
@@ -106,19 +104,19 @@ func (t *Table) SetFloor(group, topic string, partition int32, token int64) {
 // ForgetFloor forgets a partition's floor, the highest fence seen for it, so that the next
 // fence is checked against the owner key. Call it when nobody owns the partition.
 func (t *Table) ForgetFloor(group, topic string, partition int32) {
-	t.forgetFloors(group, func(p topicPartition) bool { return p.topic == topic && p.partition == partition })
+	t.forgetFloors(group, func(p registry.TopicPartition) bool { return p.Topic == topic && p.Number == partition })
 }
 
 // ForgetFloors forgets the highest fence seen for each partition of a group, so that later
 // fences are checked against the owner keys. Call it when the group has no members.
 func (t *Table) ForgetFloors(group string) {
-	t.forgetFloors(group, func(topicPartition) bool { return true })
+	t.forgetFloors(group, func(registry.TopicPartition) bool { return true })
 }
 
 // ForgetFloorsOf forgets the highest fence seen for each of a group's partitions in one topic.
 // Call it when no member owns a partition of that topic.
 func (t *Table) ForgetFloorsOf(group, topic string) {
-	t.forgetFloors(group, func(p topicPartition) bool { return p.topic == topic })
+	t.forgetFloors(group, func(p registry.TopicPartition) bool { return p.Topic == topic })
 }
 
 // HasFloors reports whether the table knows an owner of any of the group's partitions. The
@@ -129,7 +127,7 @@ func (t *Table) HasFloors(group string) bool { return len(t.floors[group]) > 0 }
 // HasFloorsOf is like [Table.HasFloors], but considers only the partitions of one topic.
 func (t *Table) HasFloorsOf(group, topic string) bool {
 	for p := range t.floors[group] {
-		if p.topic == topic {
+		if p.Topic == topic {
 			return true
 		}
 	}
@@ -138,7 +136,7 @@ func (t *Table) HasFloorsOf(group, topic string) bool {
 
 // forgetFloors forgets who owns the selected partitions of a group. It keeps their fences in
 // t.former, so that delayed requests are still refused.
-func (t *Table) forgetFloors(group string, which func(topicPartition) bool) {
+func (t *Table) forgetFloors(group string, which func(registry.TopicPartition) bool) {
 	for p, f := range t.floors[group] {
 		if which(p) {
 			t.keep(group, p, formerFloor{Fence: f})
@@ -150,9 +148,9 @@ func (t *Table) forgetFloors(group string, which func(topicPartition) bool) {
 // sweepFloors frees the fences of the selected partitions, which have no owner. It takes two
 // calls, one Sweep apart. The first keeps each fence in t.former, to refuse delayed requests.
 // The second deletes it, because those requests have arrived by then.
-func (t *Table) sweepFloors(group string, which func(topicPartition) bool) {
+func (t *Table) sweepFloors(group string, which func(registry.TopicPartition) bool) {
 	t.forgetFloors(group, which)
-	drop(t.former, group, func(p topicPartition) bool { return which(p) && t.former[group][p].swept })
+	drop(t.former, group, func(p registry.TopicPartition) bool { return which(p) && t.former[group][p].swept })
 	for p, f := range t.former[group] {
 		if which(p) {
 			t.keep(group, p, formerFloor{f.Fence, true})
@@ -161,7 +159,7 @@ func (t *Table) sweepFloors(group string, which func(topicPartition) bool) {
 }
 
 // drop deletes from all[group] the partitions that which selects, and returns their number.
-func drop[F any](all map[string]map[topicPartition]F, group string, which func(topicPartition) bool) (dropped uint64) {
+func drop[F any](all map[string]map[registry.TopicPartition]F, group string, which func(registry.TopicPartition) bool) (dropped uint64) {
 	of := all[group]
 	for p := range of {
 		if which(p) {
@@ -226,6 +224,6 @@ func (t *Table) admits(group, topic string, partition int32, f Fence, owner int6
 	case Refused:
 		return false
 	}
-	former := t.former[group][topicPartition{topic, partition}]
+	former := t.former[group][registry.TopicPartition{Topic: topic, Number: partition}]
 	return owner == f.Token && (former.Token != f.Token || former.Sequence <= f.Sequence)
 }

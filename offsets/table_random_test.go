@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/registry"
 )
 
 // logRecord is a record in the log of a test.
@@ -167,16 +168,16 @@ func (m *model) commit(table *offsets.Table) {
 		req.Partitions = append(req.Partitions, p)
 	}
 	records, codes := table.Commit(&req, m.now)
-	counted := map[offsets.TopicPartition]offsets.CommitPartition{}
+	counted := map[registry.TopicPartition]offsets.CommitPartition{}
 	for i, p := range req.Partitions {
 		if codes[i] == offsets.CodeNone {
-			counted[offsets.TopicPartition{Topic: p.Topic, Partition: p.Partition}] = p
+			counted[registry.TopicPartition{Topic: p.Topic, Number: p.Partition}] = p
 		}
 	}
 	m.append(table, records)
 	newest := m.fold(m.next)
 	for _, p := range req.Partitions {
-		last, found := counted[offsets.TopicPartition{Topic: p.Topic, Partition: p.Partition}]
+		last, found := counted[registry.TopicPartition{Topic: p.Topic, Number: p.Partition}]
 		if got := newest[offsets.Key{Group: req.Group, Topic: p.Topic, Partition: p.Partition}]; !found || got.Offset != last.Offset || got.Metadata != last.Metadata {
 			m.t.Fatalf("commit of %+v left %+v", last, got)
 		}
@@ -310,8 +311,8 @@ func (m *model) step(table *offsets.Table) (*offsets.Table, string) {
 		table.Revert(from)
 		return table, "revert"
 	case n < 78:
-		m.append(table, table.Delete(fmt.Sprint("g", m.rng.IntN(5)), []offsets.TopicPartition{
-			{Topic: "t1", Partition: m.rng.Int32N(4)}, {Topic: fmt.Sprint("t", m.rng.IntN(5)), Partition: m.rng.Int32N(3)},
+		m.append(table, table.Delete(fmt.Sprint("g", m.rng.IntN(5)), []registry.TopicPartition{
+			{Topic: "t1", Number: m.rng.Int32N(4)}, {Topic: fmt.Sprint("t", m.rng.IntN(5)), Number: m.rng.Int32N(3)},
 		}))
 		return table, "delete"
 	case n < 80:
@@ -432,7 +433,7 @@ func TestNamesOfChangesComeAgain(t *testing.T) {
 				what = "revert"
 			case 2:
 				if m.next-m.watermark < 12 {
-					m.append(table, table.Delete("g0", []offsets.TopicPartition{{Topic: "t", Partition: rng.Int32N(60)}}))
+					m.append(table, table.Delete("g0", []registry.TopicPartition{{Topic: "t", Number: rng.Int32N(60)}}))
 				}
 				what = "delete"
 			default:

@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/registry"
 )
 
 // logged is a table with its log; everything that it returns is committed at once.
@@ -456,8 +457,8 @@ func TestServedIsCommitted(t *testing.T) {
 	apply(11, second)
 	l.Committed(11)
 	l.want("the first is committed", "g", "t", 0, "1")
-	apply(12, l.Delete("g", []offsets.TopicPartition{{Topic: "t", Partition: 0}}))
-	if l.Has("g") || len(l.Delete("g", []offsets.TopicPartition{{Topic: "t", Partition: 0}})) != 0 {
+	apply(12, l.Delete("g", []registry.TopicPartition{{Topic: "t", Number: 0}}))
+	if l.Has("g") || len(l.Delete("g", []registry.TopicPartition{{Topic: "t", Number: 0}})) != 0 {
 		t.Error("deleted, and still there")
 	}
 	l.want("the deletion is not committed", "g", "t", 0, "1")
@@ -477,9 +478,9 @@ func TestDelete(t *testing.T) {
 	req.Members = true
 	l.commit(start, req)
 	l.Raise("g", "t", 0, offsets.Fence{Token: 1})
-	zero := offsets.TopicPartition{Topic: "t", Partition: 0}
-	records := l.Delete("g", []offsets.TopicPartition{zero, zero, zero, {Topic: "t", Partition: 7}, {Topic: "v", Partition: 0}})
-	if len(records) != 1 || len(l.Delete("h", []offsets.TopicPartition{zero})) != 0 {
+	zero := registry.TopicPartition{Topic: "t", Number: 0}
+	records := l.Delete("g", []registry.TopicPartition{zero, zero, zero, {Topic: "t", Number: 7}, {Topic: "v", Number: 0}})
+	if len(records) != 1 || len(l.Delete("h", []registry.TopicPartition{zero})) != 0 {
 		t.Errorf("deleted: %s", show(records))
 	}
 	l.append(records...)

@@ -200,9 +200,9 @@ func passing(err error) bool {
 // those claims have a fencing token or none has. It fails only if the coordinator does not
 // serve the group.
 func (t *Topic) fetchOnce(ctx context.Context, claims []Claim, indexes []int, list []Fetched, peek bool) error {
-	partitions := make([]client.Partition, len(indexes))
+	partitions := make([]registry.TopicPartition, len(indexes))
 	for n, i := range indexes {
-		partitions[n] = client.Partition{Topic: claims[i].Partition.Topic, Number: claims[i].Partition.Number}
+		partitions[n] = claims[i].Partition.TopicPartition()
 	}
 	setFences := func(tags *kmsg.Tags, ofTopic []int) {
 		if peek {

@@ -121,7 +121,7 @@ func TestTopicAsksAgain(t *testing.T) {
 		{"moved", offsetstest.Codes(16, 16), 3, 2 * time.Second},
 		{"not there", offsetstest.Codes(15), 2, time.Second},
 		{"cut", []offsetstest.Answer{{Cut: true}, {Cut: true, Done: true}}, 3, 2 * time.Second},
-		{"one of two partitions loads", []offsetstest.Answer{{Codes: map[offsetstest.Partition]int16{{Topic: "orders", Number: 1}: 14}}}, 1, time.Second},
+		{"one of two partitions loads", []offsetstest.Answer{{Codes: map[registry.TopicPartition]int16{{Topic: "orders", Number: 1}: 14}}}, 1, time.Second},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			withTopic(t, func(t *testing.T, co *offsetstest.Coordinator, o *offsets.Topic, _ *memory.Store) {
@@ -165,7 +165,7 @@ func TestF21ErrorsAreNeverNone(t *testing.T) {
 	for _, code := range []int16{3, -1, 6, 5, 7, 29, 30} {
 		withTopic(t, func(t *testing.T, c *offsetstest.Coordinator, o *offsets.Topic, _ *memory.Store) {
 			c.Set("orders", 0, 42)
-			c.Script(fetchKey, offsetstest.Answer{Codes: map[offsetstest.Partition]int16{{Topic: "orders", Number: 0}: code}})
+			c.Script(fetchKey, offsetstest.Answer{Codes: map[registry.TopicPartition]int16{{Topic: "orders", Number: 0}: code}})
 			got, err := o.Fetch(t.Context(), claims(5, 0, 1))
 			if err != nil || !errors.Is(got[0].Err, kerr.ErrorForCode(code)) || got[1].Err != nil || got[1].Offset != offsets.None {
 				t.Errorf("%d: %v, %v", code, got, err)
@@ -195,7 +195,7 @@ func TestF22FailedCommitsAreTold(t *testing.T) {
 		commit := func() ([]offsets.Outcome, error) {
 			return o.Commit(t.Context(), []offsets.Commit{{Partition: partition(0), Offset: 1, Token: 5}, {Partition: partition(1), Offset: 2, Token: 5}})
 		}
-		c.Script(commitKey, offsetstest.Answer{Codes: map[offsetstest.Partition]int16{{Topic: "orders", Number: 0}: 16}})
+		c.Script(commitKey, offsetstest.Answer{Codes: map[registry.TopicPartition]int16{{Topic: "orders", Number: 0}: 16}})
 		out, err := commit()
 		if err != nil || !errors.Is(out[0].Err, kerr.NotCoordinator) || out[0].Stored || !out[1].Stored || out[1].Err != nil {
 			t.Fatal(out, err)

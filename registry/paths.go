@@ -1,6 +1,7 @@
 package registry
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -243,12 +244,30 @@ func (g GroupPaths) ParseStorage(key string) (string, error) {
 	return p.Member, p.Problem
 }
 
+// A TopicPartition is a partition as Kafka's protocol names it. Keys need a [Partition], which also has the home.
+type TopicPartition struct {
+	Topic  string
+	Number int32
+}
+
+func (p TopicPartition) String() string { return p.Topic + "/" + strconv.Itoa(int(p.Number)) }
+
+// Compare orders partitions by topic and number.
+func (p TopicPartition) Compare(q TopicPartition) int {
+	return cmp.Or(strings.Compare(p.Topic, q.Topic), cmp.Compare(p.Number, q.Number))
+}
+
 // Partition identifies a partition: Number within its topic, and Home, the
 // broker that was its first replica at creation, which never changes.
 type Partition struct {
 	Topic  string
 	Home   int32
 	Number int32
+}
+
+// TopicPartition returns the partition without its home.
+func (p Partition) TopicPartition() TopicPartition {
+	return TopicPartition{Topic: p.Topic, Number: p.Number}
 }
 
 // Name returns the partition's name in keys: "1-3" is partition 3 with home broker 1.

@@ -94,7 +94,7 @@ func groupClient(t *testing.T, d *broker.Daemon) *groupapi.Client {
 
 func commitOffset(t *testing.T, d *broker.Daemon, group, topic string, offset int64) {
 	t.Helper()
-	must(t, groupClient(t, d).Commit(t.Context(), group, map[groupapi.Partition]groupapi.Offset{{Topic: topic}: {Offset: offset}}))
+	must(t, groupClient(t, d).Commit(t.Context(), group, map[registry.TopicPartition]groupapi.Offset{{Topic: topic}: {Offset: offset}}))
 }
 
 func markedGroups(t *testing.T, st registry.Store) (names []string) {
@@ -378,8 +378,8 @@ func TestKafkaClientsSkipNothingAfterALogIsLost(t *testing.T) {
 }
 
 func alterShare(t *testing.T, d *broker.Daemon, group string, start int64) error {
-	p := groupapi.Partition{Topic: "t"}
-	failed, err := groupClient(t, d).AlterShares(t.Context(), group, map[groupapi.Partition]int64{p: start})
+	p := registry.TopicPartition{Topic: "t"}
+	failed, err := groupClient(t, d).AlterShares(t.Context(), group, map[registry.TopicPartition]int64{p: start})
 	return cmp.Or(err, failed[p])
 }
 
@@ -579,7 +579,7 @@ func TestClosedLogHasNoLeaderAtAnyDaemon(t *testing.T) {
 	must(t, os.Mkdir(obstacle, 0o750))
 	c.start(1)
 	c.leadersAre(-1, 1)
-	if _, err := groupClient(t, c.live[2]).ListOffsets(t.Context(), []groupapi.Partition{{Topic: "t"}}, groupapi.Latest); !errors.Is(err, kerr.KafkaStorageError) {
+	if _, err := groupClient(t, c.live[2]).ListOffsets(t.Context(), []registry.TopicPartition{{Topic: "t"}}, groupapi.Latest); !errors.Is(err, kerr.KafkaStorageError) {
 		t.Errorf("Muster's tools get %v, which does not name the cause", err)
 	}
 

@@ -147,7 +147,7 @@ func TestExpectedOffset(t *testing.T) {
 			t.Errorf("%d in the place of %d: %v", step.offset, step.expected, got)
 		}
 	}
-	if found, err := c.Fetch(t.Context(), "g"); err != nil || found[migrate.TopicPartition{Topic: "orders"}].Offset != 7 {
+	if found, err := c.Fetch(t.Context(), "g"); err != nil || found[registry.TopicPartition{Topic: "orders"}].Offset != 7 {
 		t.Errorf("got %v, %v", found, err)
 	}
 }

@@ -15,7 +15,6 @@ import (
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/offsets"
-	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/migrate"
 	"github.com/muster-io/muster/offsets/transfer"
 	"github.com/muster-io/muster/registry"
@@ -63,7 +62,7 @@ func (r *epochRig) wantInRegistry(group string, epoch int32) {
 func (r *epochRig) wantInTopic(group string, epoch int32) {
 	r.Helper()
 	found, err := r.Topic.Fetch(r.Context(), group)
-	if o := found[group][groupapi.Partition{Topic: "t"}]; err != nil || o.Offset != 4 || o.Epoch != offsets.EpochOf(epoch) {
+	if o := found[group][registry.TopicPartition{Topic: "t"}]; err != nil || o.Offset != 4 || o.Epoch != offsets.EpochOf(epoch) {
 		r.Errorf("group %s has %+v in the topic, want epoch %d: %v", group, o, epoch, err)
 	}
 }

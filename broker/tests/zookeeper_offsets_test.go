@@ -252,7 +252,7 @@ func TestMigrationUnderZooKeeperCommits(t *testing.T) {
 	found, err := g.migrator.Topic.Fetch(t.Context(), "g")
 	must(t, err)
 	for n, want := range last {
-		if got := found[migrate.TopicPartition{Topic: "t", Partition: int32(n)}].Offset; got != want {
+		if got := found[registry.TopicPartition{Topic: "t", Number: int32(n)}].Offset; got != want {
 			t.Errorf("partition %d: the topic has %d, want %d", n, got, want)
 		}
 	}

@@ -32,14 +32,6 @@ var (
 	ErrInUse    = errors.New("group has members")
 )
 
-// Partition is a partition as brokers name it.
-type Partition struct {
-	Topic  string
-	Number int32
-}
-
-func (p Partition) String() string { return fmt.Sprintf("%s/%d", p.Topic, p.Number) }
-
 // Offset is what a group has committed for a partition.
 type Offset struct {
 	Offset   int64         // of the next record to read
@@ -153,7 +145,7 @@ const fetchBatch = 200
 
 // Fetch reads what groups have committed. A group without anything is not in the result.
 // If some groups cannot be read, it returns the others with a *PartialError.
-func (c *Client) Fetch(ctx context.Context, groups ...string) (map[string]map[Partition]Offset, error) {
+func (c *Client) Fetch(ctx context.Context, groups ...string) (map[string]map[registry.TopicPartition]Offset, error) {
 	f, err := c.fetch(ctx, groups, false)
 	return f.found, err
 }
@@ -161,13 +153,13 @@ func (c *Client) Fetch(ctx context.Context, groups ...string) (map[string]map[Pa
 // fetching gathers the answers about groups.
 type fetching struct {
 	stable  bool // it requires stable offsets
-	found   map[string]map[Partition]Offset
+	found   map[string]map[registry.TopicPartition]Offset
 	pending map[string]Pending
 	failed  map[string]error
 }
 
 func (c *Client) fetch(ctx context.Context, groups []string, stable bool) (*fetching, error) {
-	f := &fetching{stable, map[string]map[Partition]Offset{}, map[string]Pending{}, map[string]error{}}
+	f := &fetching{stable, map[string]map[registry.TopicPartition]Offset{}, map[string]Pending{}, map[string]error{}}
 	retryGroups(ctx, groups, fetchBatch, func(part []string) { c.fetchOnce(ctx, part, f) }, func(group string) error { return f.failed[group] })
 	if len(f.failed) > 0 {
 		return f, &PartialError{slices.Sorted(maps.Keys(f.failed)), client.JoinErrors(slices.Collect(maps.Values(f.failed))...)}
@@ -202,11 +194,11 @@ func (f *fetching) add(group string, g client.FetchedGroup) {
 		f.found[group] = list
 	}
 	for _, p := range g.Unstable {
-		put(f.pending, group, Partition(p), &OpenTransaction{ProducerID: noProducer})
+		put(f.pending, group, p, &OpenTransaction{ProducerID: noProducer})
 	}
 	slices.SortFunc(g.Pending, func(a, b private.PendingOffset) int { return cmp.Compare(a.AgeMs, b.AgeMs) })
 	for _, o := range g.Pending {
-		put(f.pending, group, Partition{o.Topic, o.Partition}, openTransaction(o.Open))
+		put(f.pending, group, registry.TopicPartition{Topic: o.Topic, Number: o.Partition}, openTransaction(o.Open))
 	}
 }
 
@@ -227,8 +219,8 @@ func kafkaProblem(ctx context.Context, b *client.Broker, groups []string, err er
 	return nil
 }
 
-func offsetsOf(topics []client.FetchedTopic) map[Partition]Offset {
-	list := map[Partition]Offset{}
+func offsetsOf(topics []client.FetchedTopic) map[registry.TopicPartition]Offset {
+	list := map[registry.TopicPartition]Offset{}
 	for _, t := range topics {
 		times := offsets.Times(&t.Tags, len(t.Partitions))
 		for i, p := range t.Partitions {
@@ -239,7 +231,7 @@ func offsetsOf(topics []client.FetchedTopic) map[Partition]Offset {
 			if times != nil {
 				o.At = millis.Time(times[i])
 			}
-			list[Partition(p.Partition)] = o
+			list[p.TopicPartition] = o
 		}
 	}
 	return list
@@ -247,7 +239,7 @@ func offsetsOf(topics []client.FetchedTopic) map[Partition]Offset {
 
 // Commit stores offsets as a program does that is in no group, so that the coordinator
 // refuses while the group has members. The error names the partitions that it did not take.
-func (c *Client) Commit(ctx context.Context, group string, list map[Partition]Offset) error {
+func (c *Client) Commit(ctx context.Context, group string, list map[registry.TopicPartition]Offset) error {
 	_, err := c.Replace(ctx, group, list, nil)
 	return err
 }
@@ -255,7 +247,7 @@ func (c *Client) Commit(ctx context.Context, group string, list map[Partition]Of
 // Replace is Commit to the topic alone, and only where the offset that was seen still
 // stands, offsets.None for none. It returns the partitions where another one does; that may
 // be this one, from an attempt whose answer was lost. Only our daemons compare.
-func (c *Client) Replace(ctx context.Context, group string, list map[Partition]Offset, seen map[Partition]int64) (changed []Partition, err error) {
+func (c *Client) Replace(ctx context.Context, group string, list map[registry.TopicPartition]Offset, seen map[registry.TopicPartition]int64) (changed []registry.TopicPartition, err error) {
 	var failed []error
 	for part := range slices.Chunk(slices.SortedFunc(maps.Keys(list), ComparePartitions), client.CommitBatch) {
 		req := client.CommitRequest{Group: group}
@@ -306,7 +298,7 @@ func inUse(err error) error {
 }
 
 // DeleteOffsets removes what the group has committed for partitions.
-func (c *Client) DeleteOffsets(ctx context.Context, group string, list []Partition) error {
+func (c *Client) DeleteOffsets(ctx context.Context, group string, list []registry.TopicPartition) error {
 	req := &kmsg.OffsetDeleteRequest{Group: group}
 	for topic, numbers := range byTopic(list) {
 		t := kmsg.OffsetDeleteRequestTopic{Topic: topic}

@@ -21,6 +21,7 @@ import (
 	"github.com/muster-io/muster/internal/kafka/recordbatch"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
 )
 
 // kafka is broker 1 of two. It leads partition 0 of each topic and coordinates the group
@@ -191,7 +192,7 @@ func (k kafka) respond(req kmsg.Request) kmsg.Response {
 	return res
 }
 
-var t0, t1 = groupapi.Partition{Topic: "t"}, groupapi.Partition{Topic: "t", Number: 1}
+var t0, t1 = registry.TopicPartition{Topic: "t"}, registry.TopicPartition{Topic: "t", Number: 1}
 
 func TestOneBrokerDoesNotHideTheOthers(t *testing.T) {
 	t.Parallel()
@@ -215,7 +216,7 @@ func TestOneBrokerDoesNotHideTheOthers(t *testing.T) {
 			if list, err := c.Groups(t.Context()); len(list) != 2 || !named(err) {
 				t.Errorf("Groups: %v, %v", list, err)
 			}
-			if ends, err := c.ListOffsets(t.Context(), []groupapi.Partition{t0, t1}, groupapi.Latest); len(ends) != 1 || ends[t0] != 9 || !named(err) {
+			if ends, err := c.ListOffsets(t.Context(), []registry.TopicPartition{t0, t1}, groupapi.Latest); len(ends) != 1 || ends[t0] != 9 || !named(err) {
 				t.Errorf("ListOffsets: %v, %v", ends, err)
 			}
 		})
@@ -239,7 +240,7 @@ func TestReadsFindTheSuccessorOfAKilledCoordinator(t *testing.T) {
 func TestListOffsetsWaitsForALeaderThatLearnsLateOfItsTopic(t *testing.T) {
 	t.Parallel()
 	c := kafka{versions: kversion.Stable(), learns: time.Now().Add(700 * time.Millisecond)}.start(t, groupapi.Open)
-	ends, err := c.ListOffsets(t.Context(), []groupapi.Partition{t0, {Topic: "missing"}}, groupapi.Latest)
+	ends, err := c.ListOffsets(t.Context(), []registry.TopicPartition{t0, {Topic: "missing"}}, groupapi.Latest)
 	if len(ends) != 1 || ends[t0] != 9 || !errors.Is(err, kerr.UnknownTopicOrPartition) {
 		t.Errorf("%v, %v; want the end of t, and an error for the missing topic", ends, err)
 	}
@@ -250,7 +251,7 @@ func TestListOffsetsRemembersThatATopicWasListed(t *testing.T) {
 	t.Parallel()
 	k := kafka{versions: kversion.Stable(), learns: time.Now().Add(900 * time.Millisecond), listings: new(atomic.Int32)}
 	k.listings.Store(1)
-	if ends, err := k.start(t, groupapi.Open).ListOffsets(t.Context(), []groupapi.Partition{t0}, groupapi.Latest); ends[t0] != 9 || err != nil {
+	if ends, err := k.start(t, groupapi.Open).ListOffsets(t.Context(), []registry.TopicPartition{t0}, groupapi.Latest); ends[t0] != 9 || err != nil {
 		t.Errorf("%v, %v; want the end of t", ends, err)
 	}
 }
@@ -279,7 +280,7 @@ func TestOldKafkas(t *testing.T) {
 			if err := errors.Join(c.CheckUnused(t.Context(), "near"), c.Commit(t.Context(), "near", found["near"])); err != nil {
 				t.Error(err)
 			}
-			if ends := c.Logs(t.Context(), []groupapi.Partition{t0}, groupapi.Latest); ends[t0] != 9 {
+			if ends := c.Logs(t.Context(), []registry.TopicPartition{t0}, groupapi.Latest); ends[t0] != 9 {
 				t.Errorf("Logs: %v", ends)
 			}
 			if _, err := c.Groups(t.Context()); errors.Is(err, errors.ErrUnsupported) != (i < 3) {
@@ -293,7 +294,7 @@ func TestSlowOrSilentProbeIsNotTakenForLag(t *testing.T) {
 	t.Parallel()
 	lag := func(fetch func(int64) []byte) (int64, error) {
 		c := kafka{versions: kversion.V2_8_0(), fetch: fetch}.start(t, groupapi.Open)
-		ends, err := c.Ends(t.Context(), []groupapi.Partition{t0}, func(groupapi.Partition) []int64 { return []int64{6} }, nil)
+		ends, err := c.Ends(t.Context(), []registry.TopicPartition{t0}, func(registry.TopicPartition) []int64 { return []int64{6} }, nil)
 		return ends.Lag(t0, 6), err
 	}
 	slowMarker := func(offset int64) []byte {

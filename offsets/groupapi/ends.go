@@ -10,12 +10,13 @@ import (
 
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/registry"
 )
 
 // StableEnds returns the last stable offsets: where the oldest open transaction of each log
 // begins, or else where the log ends. It is otherwise like ListOffsets.
-func (c *Client) StableEnds(ctx context.Context, partitions []Partition) (map[Partition]int64, error) {
-	return c.listOffsets(ctx, partitions, func(list []Partition) *kmsg.ListOffsetsRequest {
+func (c *Client) StableEnds(ctx context.Context, partitions []registry.TopicPartition) (map[registry.TopicPartition]int64, error) {
+	return c.listOffsets(ctx, partitions, func(list []registry.TopicPartition) *kmsg.ListOffsetsRequest {
 		req := listOffsetsRequest(list, Latest)
 		req.IsolationLevel = client.ReadCommitted
 		return req
@@ -24,8 +25,8 @@ func (c *Client) StableEnds(ctx context.Context, partitions []Partition) (map[Pa
 
 // Ends says where logs end, and how much of them is left to read.
 type Ends struct {
-	Offsets map[Partition]int64 // the high watermarks
-	tails   map[Partition]*tail // of the logs that have had transactions
+	Offsets map[registry.TopicPartition]int64 // the high watermarks
+	tails   map[registry.TopicPartition]*tail // of the logs that have had transactions
 }
 
 // tail is what transactions mean for the readers of one log.
@@ -39,7 +40,7 @@ type tail struct {
 }
 
 // RecordsEnd returns the offset after the last plain or committed record of a log.
-func (e Ends) RecordsEnd(p Partition) int64 {
+func (e Ends) RecordsEnd(p registry.TopicPartition) int64 {
 	if t := e.tails[p]; t != nil {
 		return t.recordsEnd
 	}
@@ -47,7 +48,7 @@ func (e Ends) RecordsEnd(p Partition) int64 {
 }
 
 // Lag returns how many records a log has from an offset on. It is negative past the end.
-func (e Ends) Lag(p Partition, offset int64) int64 {
+func (e Ends) Lag(p registry.TopicPartition, offset int64) int64 {
 	if t := e.tails[p]; t != nil && offset <= e.Offsets[p] {
 		return max(t.recordsEnd-offset-t.unread[offset], 0)
 	}
@@ -55,7 +56,7 @@ func (e Ends) Lag(p Partition, offset int64) int64 {
 }
 
 // Open returns the oldest open transaction of a log and its first offset, or nil.
-func (e Ends) Open(p Partition) (_ *OpenTransaction, first int64) {
+func (e Ends) Open(p registry.TopicPartition) (_ *OpenTransaction, first int64) {
 	if t := e.tails[p]; t != nil {
 		return t.open, t.stable
 	}
@@ -64,7 +65,7 @@ func (e Ends) Open(p Partition) (_ *OpenTransaction, first int64) {
 
 // Waits reports whether a reader at an offset has read all that precedes an open transaction. A
 // reader beyond its first offset does not wait, because it reads uncommitted records.
-func (e Ends) Waits(p Partition, offset int64) bool {
+func (e Ends) Waits(p registry.TopicPartition, offset int64) bool {
 	t := e.tails[p]
 	return t != nil && t.open != nil && offset <= t.stable && (t.drained[offset] || e.Lag(p, offset) == e.Lag(p, t.stable))
 }
@@ -77,10 +78,10 @@ func (e Ends) Waits(p Partition, offset int64) bool {
 // with an error, and Lag counts the markers.
 //
 // A caller that polls passes the same Probes each time, and any other passes nil.
-func (c *Client) Ends(ctx context.Context, partitions []Partition, readers func(Partition) []int64, probes *Probes) (Ends, error) {
-	e := Ends{tails: map[Partition]*tail{}}
+func (c *Client) Ends(ctx context.Context, partitions []registry.TopicPartition, readers func(registry.TopicPartition) []int64, probes *Probes) (Ends, error) {
+	e := Ends{tails: map[registry.TopicPartition]*tail{}}
 	inKafka, err := c.readTails(ctx, &e, partitions, nil)
-	behind := map[Partition][]int64{}
+	behind := map[registry.TopicPartition][]int64{}
 	for p, t := range e.tails {
 		offsets := slices.DeleteFunc(slices.Sorted(slices.Values(readers(p))), func(o int64) bool { return o >= t.recordsEnd })
 		if offsets = slices.Compact(offsets); len(offsets) > 0 {
@@ -93,16 +94,16 @@ func (c *Client) Ends(ctx context.Context, partitions []Partition, readers func(
 }
 
 // readTails updates e for the partitions, with the markers that follow the given offsets.
-func (c *Client) readTails(ctx context.Context, e *Ends, partitions []Partition, offsets map[Partition][]int64) (inKafka bool, err error) {
-	ends := map[Partition]int64{}
-	found, err := c.listOffsets(ctx, partitions, func(list []Partition) *kmsg.ListOffsetsRequest {
+func (c *Client) readTails(ctx context.Context, e *Ends, partitions []registry.TopicPartition, offsets map[registry.TopicPartition][]int64) (inKafka bool, err error) {
+	ends := map[registry.TopicPartition]int64{}
+	found, err := c.listOffsets(ctx, partitions, func(list []registry.TopicPartition) *kmsg.ListOffsetsRequest {
 		return tailRequest(list, offsets)
 	}, func(res *kmsg.ListOffsetsResponse) {
 		inKafka = inKafka || client.HasField(&res.UnknownTags, private.TagTail)
 		for _, topic := range res.Topics {
 			for i := range topic.Partitions {
 				if told, ok := client.ReadTail(&topic.Partitions[i].UnknownTags); ok {
-					p := Partition{topic.Topic, topic.Partitions[i].Partition}
+					p := registry.TopicPartition{Topic: topic.Topic, Number: topic.Partitions[i].Partition}
 					e.tails[p], ends[p] = newTail(told, offsets[p]), told.End
 				}
 			}
@@ -115,12 +116,12 @@ func (c *Client) readTails(ctx context.Context, e *Ends, partitions []Partition,
 	return inKafka, err
 }
 
-func tailRequest(list []Partition, offsets map[Partition][]int64) *kmsg.ListOffsetsRequest {
+func tailRequest(list []registry.TopicPartition, offsets map[registry.TopicPartition][]int64) *kmsg.ListOffsetsRequest {
 	req := listOffsetsRequest(list, Latest)
 	req.UnknownTags.Set(private.TagTail, nil)
 	for _, t := range req.Topics {
 		for i := range t.Partitions {
-			if from := offsets[Partition{t.Topic, t.Partitions[i].Partition}]; from != nil {
+			if from := offsets[registry.TopicPartition{Topic: t.Topic, Number: t.Partitions[i].Partition}]; from != nil {
 				private.SetTailOffsets(&t.Partitions[i].UnknownTags, from)
 			}
 		}

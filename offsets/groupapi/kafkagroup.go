@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
+	"github.com/muster-io/muster/registry"
 )
 
 // States of a classic group with members.
@@ -77,7 +78,7 @@ type ClassicMember struct {
 	// Topics is the sorted subscription. Coordinators report it only for a stable group.
 	Topics []string
 	// Assigned is sorted. During a rebalance it is that of the last generation.
-	Assigned []Partition
+	Assigned []registry.TopicPartition
 	// These report that a consumer's bytes are not in the consumer protocol's format.
 	BadSubscription, BadAssignment bool
 	// Joined is zero if the coordinator has loaded the group since, and with Kafka.
@@ -87,9 +88,9 @@ type ClassicMember struct {
 	Epoch       int32 // EpochAway for a static member that has left and may return
 	UsesClassic bool  // it uses the classic protocol
 	Rack        string
-	Regex       string      // Topics includes its matches
-	Target      []Partition // sorted
-	Revoking    []Partition // sorted; the part of Assigned that it has been told to give back
+	Regex       string                    // Topics includes its matches
+	Target      []registry.TopicPartition // sorted
+	Revoking    []registry.TopicPartition // sorted; the part of Assigned that it has been told to give back
 	// Since is when it was told to give partitions back or to join again. It is removed at
 	// Deadline unless it obeys.
 	Since, Deadline time.Time
@@ -159,7 +160,7 @@ func kafkaGroupOf(g kmsg.DescribeGroupsResponseGroup) Classic {
 		if readable && len(in.MemberAssignment) > 0 {
 			assigned, err := consumerproto.Partitions(in.MemberAssignment)
 			for _, p := range assigned {
-				m.Assigned = append(m.Assigned, Partition(p))
+				m.Assigned = append(m.Assigned, p)
 			}
 			m.BadAssignment = err != nil
 		}
@@ -173,10 +174,10 @@ func kafkaGroupOf(g kmsg.DescribeGroupsResponseGroup) Classic {
 	return c
 }
 
-func sortedPartitions(topics map[string][]int32) (list []Partition) {
+func sortedPartitions(topics map[string][]int32) (list []registry.TopicPartition) {
 	for topic, numbers := range topics {
 		for _, number := range numbers {
-			list = append(list, Partition{topic, number})
+			list = append(list, registry.TopicPartition{Topic: topic, Number: number})
 		}
 	}
 	slices.SortFunc(list, ComparePartitions)

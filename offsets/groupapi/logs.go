@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/registry"
 )
 
 // Times that Logs can be asked for, beside milliseconds since 1970.
@@ -24,7 +25,7 @@ const (
 )
 
 // ComparePartitions orders by topic, then number.
-func ComparePartitions(a, b Partition) int {
+func ComparePartitions(a, b registry.TopicPartition) int {
 	if c := strings.Compare(a.Topic, b.Topic); c != 0 {
 		return c
 	}
@@ -33,7 +34,7 @@ func ComparePartitions(a, b Partition) int {
 
 // Logs tells for each partition the offset of the first record from a time on: -1 if
 // there is none so late. Partitions whose leader does not tell are left out.
-func (c *Client) Logs(ctx context.Context, partitions []Partition, time int64) map[Partition]int64 {
+func (c *Client) Logs(ctx context.Context, partitions []registry.TopicPartition, time int64) map[registry.TopicPartition]int64 {
 	found, _ := c.ListOffsets(ctx, partitions, time)
 	return found
 }
@@ -46,26 +47,28 @@ const (
 )
 
 // ListOffsets is like Logs, but also returns why partitions were left out.
-func (c *Client) ListOffsets(ctx context.Context, partitions []Partition, timestamp int64) (map[Partition]int64, error) {
-	return c.listOffsets(ctx, partitions, func(list []Partition) *kmsg.ListOffsetsRequest { return listOffsetsRequest(list, timestamp) }, nil)
+func (c *Client) ListOffsets(ctx context.Context, partitions []registry.TopicPartition, timestamp int64) (map[registry.TopicPartition]int64, error) {
+	return c.listOffsets(ctx, partitions, func(list []registry.TopicPartition) *kmsg.ListOffsetsRequest {
+		return listOffsetsRequest(list, timestamp)
+	}, nil)
 }
 
 // listOffsets sends each leader the request for its partitions. If read is not nil, it gets one
 // response at a time.
-func (c *Client) listOffsets(ctx context.Context, partitions []Partition, request func([]Partition) *kmsg.ListOffsetsRequest,
-	read func(*kmsg.ListOffsetsResponse)) (map[Partition]int64, error) {
-	found, failed := make(map[Partition]int64, len(partitions)), make(map[Partition]error, len(partitions))
+func (c *Client) listOffsets(ctx context.Context, partitions []registry.TopicPartition, request func([]registry.TopicPartition) *kmsg.ListOffsetsRequest,
+	read func(*kmsg.ListOffsetsResponse)) (map[registry.TopicPartition]int64, error) {
+	found, failed := make(map[registry.TopicPartition]int64, len(partitions)), make(map[registry.TopicPartition]error, len(partitions))
 	if len(partitions) == 0 {
 		return found, nil
 	}
 	pending, start := slices.Clone(partitions), time.Now()
-	listed := map[Partition]bool{} // by any broker so far
+	listed := map[registry.TopicPartition]bool{} // by any broker so far
 	client.Repeat(ctx, openingLimit, func() bool {
 		late := time.Since(start) > unknownTopicLimit
 		work, _ := c.leaders(ctx, pending, failed)
-		askEach(ctx, c, work, func(b *client.Broker, list []Partition) (*kmsg.ListOffsetsResponse, error) {
+		askEach(ctx, c, work, func(b *client.Broker, list []registry.TopicPartition) (*kmsg.ListOffsetsResponse, error) {
 			return request(list).RequestWith(ctx, b)
-		}, func(list []Partition, res *kmsg.ListOffsetsResponse, err error) {
+		}, func(list []registry.TopicPartition, res *kmsg.ListOffsetsResponse, err error) {
 			for _, p := range list {
 				listed[p] = true
 				failed[p] = cmp.Or(err, client.ErrNoAnswer)
@@ -77,30 +80,30 @@ func (c *Client) listOffsets(ctx context.Context, partitions []Partition, reques
 				read(res)
 			}
 		})
-		pending = slices.DeleteFunc(pending, func(p Partition) bool {
+		pending = slices.DeleteFunc(pending, func(p registry.TopicPartition) bool {
 			missing := late && !listed[p] && failed[p] == kerr.UnknownTopicOrPartition
 			return missing || !kerr.IsRetriable(failed[p])
 		})
 		return len(pending) > 0
 	})
-	maps.DeleteFunc(failed, func(_ Partition, err error) bool { return err == nil })
+	maps.DeleteFunc(failed, func(_ registry.TopicPartition, err error) bool { return err == nil })
 	return found, client.JoinErrors(slices.Collect(maps.Values(failed))...)
 }
 
 // leaders sorts partitions by their leader, and adds those without one to failed.
-func (c *Client) leaders(ctx context.Context, partitions []Partition, failed map[Partition]error) (map[client.Node][]Partition, client.Metadata) {
+func (c *Client) leaders(ctx context.Context, partitions []registry.TopicPartition, failed map[registry.TopicPartition]error) (map[client.Node][]registry.TopicPartition, client.Metadata) {
 	topics := byTopic(partitions)
 	m, err := c.cluster.Metadata(ctx, slices.Collect(maps.Keys(topics))...)
 	for _, p := range partitions {
 		failed[p] = cmp.Or(err, kerr.ErrorForCode(m.Topics[p.Topic].ErrorCode), error(kerr.UnknownTopicOrPartition))
 	}
-	work := map[client.Node][]Partition{}
+	work := map[client.Node][]registry.TopicPartition{}
 	for name, t := range m.Topics {
 		for _, info := range t.Partitions {
 			if _, asked := slices.BinarySearch(topics[name], info.Partition); !asked {
 				continue
 			}
-			p := Partition{name, info.Partition}
+			p := registry.TopicPartition{Topic: name, Number: info.Partition}
 			if node, err := m.Leader(info); err != nil {
 				failed[p] = err
 			} else {
@@ -112,21 +115,21 @@ func (c *Client) leaders(ctx context.Context, partitions []Partition, failed map
 }
 
 // Logs is like Client.Logs, but uses a franz-go client. Any silent broker can stall it.
-func Logs(ctx context.Context, client *kgo.Client, partitions []Partition, time int64) map[Partition]int64 {
-	found := map[Partition]int64{}
+func Logs(ctx context.Context, client *kgo.Client, partitions []registry.TopicPartition, time int64) map[registry.TopicPartition]int64 {
+	found := map[registry.TopicPartition]int64{}
 	if len(partitions) == 0 {
 		return found
 	}
 	for _, shard := range client.RequestSharded(ctx, listOffsetsRequest(partitions, time)) {
 		if res, ok := shard.Resp.(*kmsg.ListOffsetsResponse); ok && shard.Err == nil {
-			readListOffsets(res, found, map[Partition]error{})
+			readListOffsets(res, found, map[registry.TopicPartition]error{})
 		}
 	}
 	return found
 }
 
 // byTopic returns the distinct partition numbers of each topic, sorted.
-func byTopic(partitions []Partition) map[string][]int32 {
+func byTopic(partitions []registry.TopicPartition) map[string][]int32 {
 	topics := map[string][]int32{}
 	for _, p := range partitions {
 		topics[p.Topic] = append(topics[p.Topic], p.Number)
@@ -138,7 +141,7 @@ func byTopic(partitions []Partition) map[string][]int32 {
 	return topics
 }
 
-func listOffsetsRequest(partitions []Partition, timestamp int64) *kmsg.ListOffsetsRequest {
+func listOffsetsRequest(partitions []registry.TopicPartition, timestamp int64) *kmsg.ListOffsetsRequest {
 	req := kmsg.NewPtrListOffsetsRequest()
 	for topic, numbers := range byTopic(partitions) {
 		t := kmsg.ListOffsetsRequestTopic{Topic: topic, Partitions: make([]kmsg.ListOffsetsRequestTopicPartition, 0, len(numbers))}
@@ -152,10 +155,10 @@ func listOffsetsRequest(partitions []Partition, timestamp int64) *kmsg.ListOffse
 	return req
 }
 
-func readListOffsets(res *kmsg.ListOffsetsResponse, found map[Partition]int64, failed map[Partition]error) {
+func readListOffsets(res *kmsg.ListOffsetsResponse, found map[registry.TopicPartition]int64, failed map[registry.TopicPartition]error) {
 	for _, t := range res.Topics {
 		for _, answer := range t.Partitions {
-			p := Partition{t.Topic, answer.Partition}
+			p := registry.TopicPartition{Topic: t.Topic, Number: answer.Partition}
 			failed[p] = kerr.ErrorForCode(answer.ErrorCode)
 			switch {
 			case failed[p] != nil:

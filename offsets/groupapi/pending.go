@@ -10,24 +10,25 @@ import (
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/registry"
 )
 
 // ErrPending means that an open transaction may still change a group's offsets.
 var ErrPending = errors.New("pending in an open transaction")
 
 // Pending has the oldest open transaction for each partition in which a group has a pending offset.
-type Pending map[Partition]*OpenTransaction
+type Pending map[registry.TopicPartition]*OpenTransaction
 
 // FetchPending is like Fetch, but also returns the pending offsets, by group. Only Muster's
 // daemons tell them.
-func (c *Client) FetchPending(ctx context.Context, groups ...string) (map[string]map[Partition]Offset, map[string]Pending, error) {
+func (c *Client) FetchPending(ctx context.Context, groups ...string) (map[string]map[registry.TopicPartition]Offset, map[string]Pending, error) {
 	f, err := c.fetch(ctx, groups, false)
 	return f.found, f.pending, err
 }
 
 // FetchStable is like Fetch, but first waits for the transactions that have pending offsets. After
 // 15 s, or half of the context's time, it fails with ErrPending.
-func (c *Client) FetchStable(ctx context.Context, groups ...string) (map[string]map[Partition]Offset, error) {
+func (c *Client) FetchStable(ctx context.Context, groups ...string) (map[string]map[registry.TopicPartition]Offset, error) {
 	f, err := c.fetch(ctx, groups, true)
 	if err != nil || len(f.pending) == 0 {
 		return f.found, err
@@ -69,7 +70,7 @@ func (f *fetching) settle(later *fetching) {
 	}
 }
 
-func put[M ~map[Partition]V, V any](groups map[string]M, group string, p Partition, v V) {
+func put[M ~map[registry.TopicPartition]V, V any](groups map[string]M, group string, p registry.TopicPartition, v V) {
 	if groups[group] == nil {
 		groups[group] = M{}
 	}

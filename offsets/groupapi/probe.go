@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/recordbatch"
+	"github.com/muster-io/muster/registry"
 )
 
 // A probe fetches from a reader's offset to learn whether any record is left for it. Kafka has no
@@ -41,7 +42,7 @@ type Probes struct {
 func (m *Probes) Sweep() { m.recent, m.older = nil, m.recent }
 
 type position struct {
-	Partition
+	registry.TopicPartition
 	offset int64
 }
 
@@ -58,7 +59,7 @@ type probed struct {
 
 // probe completes e for the readers that may have nothing to read although they seem behind.
 // It fails with client.ErrUnprobed if its share of the caller's time runs out.
-func (c *Client) probe(ctx context.Context, e Ends, inKafka bool, readers func(Partition) []int64, memory *Probes) (err error) {
+func (c *Client) probe(ctx context.Context, e Ends, inKafka bool, readers func(registry.TopicPartition) []int64, memory *Probes) (err error) {
 	doubtful := map[position]bool{}
 	logs := maps.Keys(e.tails)
 	if inKafka {
@@ -80,10 +81,10 @@ func (c *Client) probe(ctx context.Context, e Ends, inKafka bool, readers func(P
 	}
 	list := memory.recall(now, e, doubtful)
 	due := slices.DeleteFunc(slices.Clone(list), func(r *probed) bool {
-		return r.hasRecord || r.next >= e.Offsets[r.Partition] || now.Sub(r.first) < wait
+		return r.hasRecord || r.next >= e.Offsets[r.TopicPartition] || now.Sub(r.first) < wait
 	})
 	slices.SortFunc(due, func(a, b *probed) int {
-		return cmp.Or(a.tried.Compare(b.tried), cmp.Compare(e.Offsets[a.Partition]-a.next, e.Offsets[b.Partition]-b.next))
+		return cmp.Or(a.tried.Compare(b.tried), cmp.Compare(e.Offsets[a.TopicPartition]-a.next, e.Offsets[b.TopicPartition]-b.next))
 	})
 	if len(due) > 0 {
 		err = c.advance(ctx, now, e, due[:min(len(due), maxProbes)])
@@ -98,7 +99,7 @@ func (c *Client) probe(ctx context.Context, e Ends, inKafka bool, readers func(P
 func (m *Probes) recall(now time.Time, e Ends, positions map[position]bool) (list []*probed) {
 	for at := range positions {
 		r := cmp.Or(m.recent[at], m.older[at])
-		if r == nil || r.next > e.Offsets[at.Partition] { // the log may have been replaced
+		if r == nil || r.next > e.Offsets[at.TopicPartition] { // the log may have been replaced
 			r = &probed{position: at, first: now, next: at.offset}
 		}
 		if m.recent == nil {
@@ -110,13 +111,13 @@ func (m *Probes) recall(now time.Time, e Ends, positions map[position]bool) (lis
 }
 
 func (e Ends) addProbed(now time.Time, r *probed) {
-	t, end := e.tails[r.Partition], e.Offsets[r.Partition]
+	t, end := e.tails[r.TopicPartition], e.Offsets[r.TopicPartition]
 	if r.next == r.offset && r.open == nil {
 		return
 	}
 	if t == nil {
 		t = &tail{stable: end, recordsEnd: end, unread: map[int64]int64{}, drained: map[int64]bool{}}
-		e.tails[r.Partition] = t
+		e.tails[r.TopicPartition] = t
 	}
 	if r.open != nil && (t.open == nil || r.open.Since.Before(t.open.Since)) {
 		t.stable, t.open = r.next, new(*r.open)
@@ -130,9 +131,9 @@ func (e Ends) addProbed(now time.Time, r *probed) {
 func (c *Client) advance(ctx context.Context, now time.Time, e Ends, list []*probed) error {
 	ctx, cancel := context.WithTimeout(ctx, client.Patience(ctx))
 	defer cancel()
-	byLog := map[Partition][]*probed{}
+	byLog := map[registry.TopicPartition][]*probed{}
 	for _, r := range list {
-		byLog[r.Partition] = append(byLog[r.Partition], r)
+		byLog[r.TopicPartition] = append(byLog[r.TopicPartition], r)
 	}
 	partitions := slices.Collect(maps.Keys(byLog))
 	stable, errStable := c.StableEnds(ctx, partitions)
@@ -143,9 +144,9 @@ func (c *Client) advance(ctx context.Context, now time.Time, e Ends, list []*pro
 		}
 	}
 	noteSilence(errStable)
-	work, m := c.leaders(ctx, partitions, map[Partition]error{})
-	askEach(ctx, c, work, func(b *client.Broker, led []Partition) (bool, error) {
-		slices.SortFunc(led, func(p, q Partition) int { return byLog[p][0].tried.Compare(byLog[q][0].tried) })
+	work, m := c.leaders(ctx, partitions, map[registry.TopicPartition]error{})
+	askEach(ctx, c, work, func(b *client.Broker, led []registry.TopicPartition) (bool, error) {
+		slices.SortFunc(led, func(p, q registry.TopicPartition) int { return byLog[p][0].tried.Compare(byLog[q][0].tried) })
 		for _, p := range led {
 			end, known := stable[p]
 			for _, r := range byLog[p] {
@@ -168,7 +169,7 @@ func (c *Client) advance(ctx context.Context, now time.Time, e Ends, list []*pro
 			}
 		}
 		return true, nil
-	}, func(_ []Partition, _ bool, err error) { noteSilence(err) })
+	}, func(_ []registry.TopicPartition, _ bool, err error) { noteSilence(err) })
 	if silent.Load() {
 		return client.ErrUnprobed
 	}
@@ -178,7 +179,7 @@ func (c *Client) advance(ctx context.Context, now time.Time, e Ends, list []*pro
 // fetch moves next past the markers and aborted batches of one fetch, and reports whether it has moved.
 func (r *probed) fetch(ctx context.Context, b *client.Broker, topicID [16]byte) (bool, error) {
 	from := r.next
-	res, err := probeRequest(r.Partition, topicID, from).RequestWith(ctx, b)
+	res, err := probeRequest(r.TopicPartition, topicID, from).RequestWith(ctx, b)
 	if err != nil || len(res.Topics) != 1 || len(res.Topics[0].Partitions) != 1 {
 		return false, err
 	}
@@ -198,7 +199,7 @@ func (r *probed) fetch(ctx context.Context, b *client.Broker, topicID [16]byte) 
 }
 
 // producerAt returns the producer whose open transaction holds a log at an offset.
-func producerAt(ctx context.Context, b *client.Broker, p Partition, offset int64) int64 {
+func producerAt(ctx context.Context, b *client.Broker, p registry.TopicPartition, offset int64) int64 {
 	req := &kmsg.DescribeProducersRequest{Topics: []kmsg.DescribeProducersRequestTopic{{Topic: p.Topic, Partitions: []int32{p.Number}}}}
 	res, err := req.RequestWith(ctx, b)
 	if err != nil || len(res.Topics) != 1 || len(res.Topics[0].Partitions) != 1 {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/registry"
 )
 
 // MaxDeadLetters is how many dead letters a daemon remembers for a share group and partition.
@@ -22,7 +23,7 @@ const MaxDeadLetters = private.MaxDeadLetters
 // Shares is the state of a share group (KIP-932) in its partitions.
 type Shares struct {
 	Err        error // why the coordinator did not answer
-	Partitions map[Partition]SharePartition
+	Partitions map[registry.TopicPartition]SharePartition
 }
 
 // ShareCounts counts records of a share group. A reset of its offsets sets them to zero.
@@ -122,10 +123,10 @@ func (c *Client) describeSharesOnce(ctx context.Context, deadLetters int, groups
 			return
 		}
 		for _, g := range res.Groups {
-			s := Shares{explained(g.ErrorCode, g.ErrorMessage), map[Partition]SharePartition{}}
+			s := Shares{explained(g.ErrorCode, g.ErrorMessage), map[registry.TopicPartition]SharePartition{}}
 			for _, t := range g.Topics {
 				for _, p := range t.Partitions {
-					s.Partitions[Partition{t.Topic, p.Partition}] = sharePartitionOf(p)
+					s.Partitions[registry.TopicPartition{Topic: t.Topic, Number: p.Partition}] = sharePartitionOf(p)
 				}
 			}
 			found[g.GroupID] = s
@@ -175,13 +176,13 @@ func (e brokerError) Unwrap() error { return e.code }
 // AlterShares sets start offsets of a share group, which forgets all else about those partitions.
 // It creates a missing group, and fails with ErrInUse for one with members. The result has an
 // error for each partition that may not have been set.
-func (c *Client) AlterShares(ctx context.Context, group string, starts map[Partition]int64) (failed map[Partition]error, err error) {
-	req, failed := &kmsg.AlterShareGroupOffsetsRequest{GroupID: group}, map[Partition]error{}
+func (c *Client) AlterShares(ctx context.Context, group string, starts map[registry.TopicPartition]int64) (failed map[registry.TopicPartition]error, err error) {
+	req, failed := &kmsg.AlterShareGroupOffsetsRequest{GroupID: group}, map[registry.TopicPartition]error{}
 	for topic, numbers := range byTopic(slices.Collect(maps.Keys(starts))) {
 		t := kmsg.AlterShareGroupOffsetsRequestTopic{Topic: topic}
 		for _, n := range numbers {
-			t.Partitions = append(t.Partitions, kmsg.AlterShareGroupOffsetsRequestTopicPartition{Partition: n, StartOffset: starts[Partition{topic, n}]})
-			failed[Partition{topic, n}] = client.ErrNoAnswer
+			t.Partitions = append(t.Partitions, kmsg.AlterShareGroupOffsetsRequestTopicPartition{Partition: n, StartOffset: starts[registry.TopicPartition{Topic: topic, Number: n}]})
+			failed[registry.TopicPartition{Topic: topic, Number: n}] = client.ErrNoAnswer
 		}
 		req.Topics = append(req.Topics, t)
 	}
@@ -192,7 +193,7 @@ func (c *Client) AlterShares(ctx context.Context, group string, starts map[Parti
 		}
 		for _, t := range res.Topics {
 			for _, p := range t.Partitions {
-				failed[Partition{t.Topic, p.Partition}] = explained(p.ErrorCode, p.ErrorMessage)
+				failed[registry.TopicPartition{Topic: t.Topic, Number: p.Partition}] = explained(p.ErrorCode, p.ErrorMessage)
 			}
 		}
 		return explained(res.ErrorCode, res.ErrorMessage)
@@ -200,7 +201,7 @@ func (c *Client) AlterShares(ctx context.Context, group string, starts map[Parti
 	if err != nil {
 		return nil, fmt.Errorf("set the start offsets of share group %s: %w", group, inUse(err))
 	}
-	maps.DeleteFunc(failed, func(_ Partition, err error) bool { return err == nil })
+	maps.DeleteFunc(failed, func(_ registry.TopicPartition, err error) bool { return err == nil })
 	return failed, nil
 }
 

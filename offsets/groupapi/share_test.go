@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
 )
 
 func TestCoordinatorThatWaitsForALeaderIsNotSilent(t *testing.T) {
@@ -41,7 +42,7 @@ func TestCoordinatorThatWaitsForALeaderIsNotSilent(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer c.Close()
-		if got := c.DescribeShares(ctx, 0, "g")["g"]; got.Err != nil || !strings.Contains(got.Partitions[groupapi.Partition{Topic: "t"}].Error, "the leader hangs") {
+		if got := c.DescribeShares(ctx, 0, "g")["g"]; got.Err != nil || !strings.Contains(got.Partitions[registry.TopicPartition{Topic: "t"}].Error, "the leader hangs") {
 			t.Errorf("%+v", got)
 		}
 	})

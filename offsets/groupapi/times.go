@@ -16,6 +16,7 @@ import (
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/recordbatch"
 	"github.com/muster-io/muster/internal/kafka/untimed"
+	"github.com/muster-io/muster/registry"
 )
 
 // maxTimedBatch bounds the decompressed batch in which Times looks for a record.
@@ -26,7 +27,7 @@ var errNoTimestamps = errors.New("its records have no timestamps, or a format be
 // Times returns, for each offset of each partition, a timestamp from which a reader of a copy of the log
 // misses none of the records from that offset on. That is the timestamp of the next committed
 // record. At the end of the log it is that of the last batch, and it is 0 if the log no longer tells.
-func (c *Client) Times(ctx context.Context, offsets map[Partition][]int64) (map[Partition]map[int64]int64, error) {
+func (c *Client) Times(ctx context.Context, offsets map[registry.TopicPartition][]int64) (map[registry.TopicPartition]map[int64]int64, error) {
 	partitions := slices.Collect(maps.Keys(offsets))
 	starts, err := c.ListOffsets(ctx, partitions, Earliest)
 	if err != nil {
@@ -36,14 +37,14 @@ func (c *Client) Times(ctx context.Context, offsets map[Partition][]int64) (map[
 	if err != nil {
 		return nil, fmt.Errorf("ask where the logs end: %w", err)
 	}
-	times, failed := map[Partition]map[int64]int64{}, map[Partition]error{}
+	times, failed := map[registry.TopicPartition]map[int64]int64{}, map[registry.TopicPartition]error{}
 	for _, p := range partitions {
 		times[p] = map[int64]int64{}
 	}
 	work, m := c.leaders(ctx, partitions, failed)
-	askEach(ctx, c, work, func(b *client.Broker, led []Partition) (bool, error) {
+	askEach(ctx, c, work, func(b *client.Broker, led []registry.TopicPartition) (bool, error) {
 		for _, p := range led {
-			log := timedLog{Partition: p, broker: b, topicID: m.Topics[p.Topic].TopicID, start: starts[p], end: ends[p]}
+			log := timedLog{TopicPartition: p, broker: b, topicID: m.Topics[p.Topic].TopicID, start: starts[p], end: ends[p]}
 			for _, offset := range slices.Compact(slices.Sorted(slices.Values(offsets[p]))) {
 				at, err := log.timeOf(ctx, offset)
 				if err != nil {
@@ -53,18 +54,18 @@ func (c *Client) Times(ctx context.Context, offsets map[Partition][]int64) (map[
 			}
 		}
 		return true, nil
-	}, func(led []Partition, _ bool, err error) {
+	}, func(led []registry.TopicPartition, _ bool, err error) {
 		for _, p := range led {
 			failed[p] = err
 		}
 	})
-	maps.DeleteFunc(failed, func(_ Partition, err error) bool { return err == nil })
+	maps.DeleteFunc(failed, func(_ registry.TopicPartition, err error) bool { return err == nil })
 	return times, client.JoinErrors(slices.Collect(maps.Values(failed))...)
 }
 
 // timedLog is a log in which Times looks.
 type timedLog struct {
-	Partition
+	registry.TopicPartition
 	broker     *client.Broker
 	topicID    [16]byte
 	start, end int64
@@ -125,7 +126,7 @@ func (l *timedLog) firstTime(batch *recordbatch.Batch, offset int64) (at int64, 
 }
 
 func (l *timedLog) fetch(ctx context.Context, offset int64) (*kmsg.FetchResponseTopicPartition, error) {
-	return l.send(ctx, probeRequest(l.Partition, l.topicID, offset))
+	return l.send(ctx, probeRequest(l.TopicPartition, l.topicID, offset))
 }
 
 func (l *timedLog) send(ctx context.Context, req *kmsg.FetchRequest) (*kmsg.FetchResponseTopicPartition, error) {
@@ -141,7 +142,7 @@ func (l *timedLog) send(ctx context.Context, req *kmsg.FetchRequest) (*kmsg.Fetc
 }
 
 // probeRequest asks for the first few committed batches from an offset on.
-func probeRequest(of Partition, topicID [16]byte, offset int64) *kmsg.FetchRequest {
+func probeRequest(of registry.TopicPartition, topicID [16]byte, offset int64) *kmsg.FetchRequest {
 	p := kmsg.NewFetchRequestTopicPartition()
 	p.Partition, p.FetchOffset, p.PartitionMaxBytes = of.Number, offset, probeBytes
 	req := kmsg.NewPtrFetchRequest()
@@ -163,23 +164,23 @@ type TimedStart struct {
 
 // TimedStarts is like ListOffsets for a time, but it does not pass over records without a timestamp
 // unless an older record follows them, nor over records that Kafka's search misses. It reads a few records of each partition for that.
-func (c *Client) TimedStarts(ctx context.Context, partitions []Partition, at time.Time) (map[Partition]TimedStart, error) {
+func (c *Client) TimedStarts(ctx context.Context, partitions []registry.TopicPartition, at time.Time) (map[registry.TopicPartition]TimedStart, error) {
 	// The ends come first, so that no record lies before them that the search has not seen.
 	ends, errEnds := c.ListOffsets(ctx, partitions, Latest)
 	firsts, errFirsts := c.ListOffsets(ctx, partitions, Earliest)
 	found, errFound := c.searchTime(ctx, partitions, max(0, at.UnixMilli())) // negative times have special meanings
-	partitions = slices.DeleteFunc(slices.Clone(partitions), func(p Partition) bool {
+	partitions = slices.DeleteFunc(slices.Clone(partitions), func(p registry.TopicPartition) bool {
 		_, hasEnd := ends[p]
 		_, hasFirst := firsts[p]
 		_, hasFound := found[p]
 		return !hasEnd || !hasFirst || !hasFound
 	})
-	starts, failed := map[Partition]TimedStart{}, map[Partition]error{}
+	starts, failed := map[registry.TopicPartition]TimedStart{}, map[registry.TopicPartition]error{}
 	work, m := c.leaders(ctx, partitions, failed)
-	askEach(ctx, c, work, func(b *client.Broker, led []Partition) (map[Partition]TimedStart, error) {
-		rewound := map[Partition]TimedStart{}
+	askEach(ctx, c, work, func(b *client.Broker, led []registry.TopicPartition) (map[registry.TopicPartition]TimedStart, error) {
+		rewound := map[registry.TopicPartition]TimedStart{}
 		for _, p := range led {
-			log := timedLog{Partition: p, broker: b, topicID: m.Topics[p.Topic].TopicID, start: firsts[p], end: ends[p]}
+			log := timedLog{TopicPartition: p, broker: b, topicID: m.Topics[p.Topic].TopicID, start: firsts[p], end: ends[p]}
 			start, err := c.rewind(ctx, &log, found[p], at)
 			if err != nil {
 				return rewound, fmt.Errorf("search %s: %w", safetext.Partition(p.Topic, p.Number), err)
@@ -187,7 +188,7 @@ func (c *Client) TimedStarts(ctx context.Context, partitions []Partition, at tim
 			rewound[p] = start
 		}
 		return rewound, nil
-	}, func(led []Partition, rewound map[Partition]TimedStart, err error) {
+	}, func(led []registry.TopicPartition, rewound map[registry.TopicPartition]TimedStart, err error) {
 		maps.Copy(starts, rewound)
 		for _, p := range led {
 			failed[p] = err
@@ -197,14 +198,16 @@ func (c *Client) TimedStarts(ctx context.Context, partitions []Partition, at tim
 }
 
 // searchTime is ListOffsets for a time. A log whose format has no timestamps has no record from that time on.
-func (c *Client) searchTime(ctx context.Context, partitions []Partition, timestamp int64) (map[Partition]int64, error) {
-	var oldFormat []Partition
-	request := func(list []Partition) *kmsg.ListOffsetsRequest { return listOffsetsRequest(list, timestamp) }
+func (c *Client) searchTime(ctx context.Context, partitions []registry.TopicPartition, timestamp int64) (map[registry.TopicPartition]int64, error) {
+	var oldFormat []registry.TopicPartition
+	request := func(list []registry.TopicPartition) *kmsg.ListOffsetsRequest {
+		return listOffsetsRequest(list, timestamp)
+	}
 	found, err := c.listOffsets(ctx, partitions, request, func(res *kmsg.ListOffsetsResponse) {
 		for _, t := range res.Topics {
 			for _, p := range t.Partitions {
 				if p.ErrorCode == kerr.UnsupportedForMessageFormat.Code {
-					oldFormat = append(oldFormat, Partition{t.Topic, p.Partition})
+					oldFormat = append(oldFormat, registry.TopicPartition{Topic: t.Topic, Number: p.Partition})
 				}
 			}
 		}
@@ -212,7 +215,7 @@ func (c *Client) searchTime(ctx context.Context, partitions []Partition, timesta
 	for _, p := range oldFormat {
 		found[p] = -1
 	}
-	if slices.ContainsFunc(partitions, func(p Partition) bool { _, known := found[p]; return !known }) {
+	if slices.ContainsFunc(partitions, func(p registry.TopicPartition) bool { _, known := found[p]; return !known }) {
 		return found, err
 	}
 	return found, nil
@@ -224,18 +227,18 @@ func (c *Client) rewind(ctx context.Context, l *timedLog, answer int64, at time.
 		Start: l.start,
 		End:   l.end,
 		Search: func(timestamp int64) (int64, error) {
-			answers, err := c.searchTime(ctx, []Partition{l.Partition}, timestamp)
-			if offset, found := answers[l.Partition]; found {
+			answers, err := c.searchTime(ctx, []registry.TopicPartition{l.TopicPartition}, timestamp)
+			if offset, found := answers[l.TopicPartition]; found {
 				return offset, nil
 			}
 			return -1, err
 		},
 		MaxTimestamp: func() (int64, error) {
-			res, err := listOffsetsRequest([]Partition{l.Partition}, untimed.AskMaxTimestamp).RequestWith(ctx, l.broker)
+			res, err := listOffsetsRequest([]registry.TopicPartition{l.TopicPartition}, untimed.AskMaxTimestamp).RequestWith(ctx, l.broker)
 			return untimed.MaxTimestampIn(res), err
 		},
 		Read: func(offset int64) ([]byte, error) {
-			req := probeRequest(l.Partition, l.topicID, offset)
+			req := probeRequest(l.TopicPartition, l.topicID, offset)
 			req.IsolationLevel, req.MaxWaitMillis = 0, int32(coldWait.Milliseconds())
 			got, err := l.send(ctx, req)
 			if err != nil {

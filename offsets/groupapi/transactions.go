@@ -15,6 +15,7 @@ import (
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/registry"
 )
 
 // A Transaction is the state of a transactional id at its coordinator.
@@ -24,7 +25,7 @@ type Transaction struct {
 	State      string // in Kafka's words, such as Ongoing or PrepareCommit
 	Start      time.Time
 	Timeout    time.Duration
-	Partitions []Partition // that still need a marker
+	Partitions []registry.TopicPartition // that still need a marker
 }
 
 // Decided reports whether the transaction only lacks some of its markers.
@@ -81,7 +82,7 @@ func transactionsOf(ctx context.Context, b *client.Broker, producers []int64) (l
 				Start: time.UnixMilli(s.StartTimestamp), Timeout: time.Duration(s.TimeoutMillis) * time.Millisecond}
 			for _, topic := range s.Topics {
 				for _, n := range topic.Partitions {
-					t.Partitions = append(t.Partitions, Partition{topic.Topic, n})
+					t.Partitions = append(t.Partitions, registry.TopicPartition{Topic: topic.Topic, Number: n})
 				}
 			}
 			list = append(list, t)

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
 )
 
 // Coordinator is a Topic that asks the daemons.
@@ -56,7 +57,7 @@ func (c *Coordinator) DescribeClassic(ctx context.Context, groups ...string) map
 }
 
 // Fetch implements Topic. It waits for pending offsets, as [groupapi.Client.FetchStable] does.
-func (c *Coordinator) Fetch(ctx context.Context, group string) (map[TopicPartition]Value, error) {
+func (c *Coordinator) Fetch(ctx context.Context, group string) (map[registry.TopicPartition]Value, error) {
 	found, pending, err := c.fetch(ctx, group, client.Transient, true)
 	if !pending {
 		return found, err
@@ -67,7 +68,7 @@ func (c *Coordinator) Fetch(ctx context.Context, group string) (map[TopicPartiti
 	}
 	clear(found)
 	for p, o := range stable[group] {
-		found[TopicPartition{p.Topic, p.Number}] = Value{Offset: o.Offset, Epoch: o.Epoch}
+		found[p] = Value{Offset: o.Offset, Epoch: o.Epoch}
 	}
 	return found, nil
 }
@@ -75,12 +76,12 @@ func (c *Coordinator) Fetch(ctx context.Context, group string) (map[TopicPartiti
 // impatient is a Coordinator whose Fetch waits neither for a broker to return nor for a transaction.
 type impatient struct{ *Coordinator }
 
-func (c impatient) Fetch(ctx context.Context, group string) (map[TopicPartition]Value, error) {
+func (c impatient) Fetch(ctx context.Context, group string) (map[registry.TopicPartition]Value, error) {
 	found, _, err := c.fetch(ctx, group, client.Moving, false)
 	return found, err
 }
 
-func (c *Coordinator) fetch(ctx context.Context, group string, retry func(error) bool, stable bool) (_ map[TopicPartition]Value, pending bool, err error) {
+func (c *Coordinator) fetch(ctx context.Context, group string, retry func(error) bool, stable bool) (_ map[registry.TopicPartition]Value, pending bool, err error) {
 	var res map[string]client.FetchedGroup
 	err = c.cluster.WithCoordinator(ctx, group, retry, func(b *client.Broker) (err error) {
 		res, err = client.FetchAll(ctx, b, []string{group}, kmsg.Tags{}, stable)
@@ -89,11 +90,11 @@ func (c *Coordinator) fetch(ctx context.Context, group string, retry func(error)
 	if err != nil {
 		return nil, false, fmt.Errorf("fetch the offsets of group %s: %w", group, err)
 	}
-	found := map[TopicPartition]Value{}
+	found := map[registry.TopicPartition]Value{}
 	for _, t := range res[group].Topics {
 		for _, p := range t.Partitions {
 			if p.Offset >= 0 {
-				found[TopicPartition{p.Topic, p.Number}] = Value{Offset: p.Offset, Epoch: offsets.EpochOf(p.Epoch)}
+				found[registry.TopicPartition{Topic: p.Topic, Number: p.Number}] = Value{Offset: p.Offset, Epoch: offsets.EpochOf(p.Epoch)}
 			}
 		}
 	}

@@ -80,7 +80,7 @@ type afterFetch struct {
 	call func()
 }
 
-func (a afterFetch) Fetch(ctx context.Context, g string) (map[migrate.TopicPartition]migrate.Value, error) {
+func (a afterFetch) Fetch(ctx context.Context, g string) (map[registry.TopicPartition]migrate.Value, error) {
 	defer a.call()
 	return a.mixedWorld.Fetch(ctx, g)
 }

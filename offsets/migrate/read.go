@@ -34,7 +34,7 @@ func (m *Migrator) readStores(ctx context.Context, group, to string, create bool
 		}
 		f.unasked = !exists
 	}
-	var found map[TopicPartition]Value
+	var found map[registry.TopicPartition]Value
 	readTopic := func() error {
 		if f.unasked {
 			return nil
@@ -199,7 +199,7 @@ func standInsOf(g *keys.Group) (list []kafkaMember) {
 
 // addTopic adds the offsets topic's values to the rows, and a row for each other partition of
 // the same topics. It marks the partitions that do not exist.
-func (m *Migrator) addTopic(ctx context.Context, f *Facts, found map[TopicPartition]Value) error {
+func (m *Migrator) addTopic(ctx context.Context, f *Facts, found map[registry.TopicPartition]Value) error {
 	topics, made, hidden := map[string]*registry.TopicRecord{}, map[string]int64{}, map[string]bool{}
 	for _, r := range f.Rows {
 		topics[r.Topic] = nil
@@ -248,7 +248,7 @@ func (m *Migrator) addTopic(ctx context.Context, f *Facts, found map[TopicPartit
 			f.Rows[i].mirrored = rec.Kafka
 			f.Rows[i].topicID = id
 			f.Rows[i].InRegistry.Epoch = offsets.EpochOf(f.withClients.EpochOf(p, f.Rows[i].InRegistry.Offset, id))
-			key := TopicPartition{name, p.Number}
+			key := registry.TopicPartition{Topic: name, Number: p.Number}
 			if v, ok := found[key]; ok {
 				f.Rows[i].InTopic = v
 				delete(found, key)
@@ -256,7 +256,7 @@ func (m *Migrator) addTopic(ctx context.Context, f *Facts, found map[TopicPartit
 		}
 	}
 	for p, v := range found {
-		f.Rows = append(f.Rows, Row{Partition: registry.Partition{Topic: p.Topic, Home: -1, Number: p.Partition}, InRegistry: none(),
+		f.Rows = append(f.Rows, Row{Partition: registry.Partition{Topic: p.Topic, Home: -1, Number: p.Number}, InRegistry: none(),
 			InTopic: v, Gone: true})
 	}
 	// Workers read their checkpoints from the registry in every phase, so no step may see those keys.

@@ -16,17 +16,11 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// TopicPartition identifies a partition in the offsets topic, where it has no home broker.
-type TopicPartition struct {
-	Topic     string
-	Partition int32
-}
-
 // A Topic reads and writes offsets in __consumer_offsets. When Fetch returns, the group's
 // coordinator has read the migration record, and handles later commits as it says.
 type Topic interface {
 	// Fetch reads all offsets of a group, with their epochs.
-	Fetch(ctx context.Context, group string) (map[TopicPartition]Value, error)
+	Fetch(ctx context.Context, group string) (map[registry.TopicPartition]Value, error)
 
 	// Commit stores each offset whose partition still has the Previous one. It returns one
 	// result for each write, in order: nil, ErrChanged or another error.

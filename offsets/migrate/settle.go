@@ -18,7 +18,7 @@ import (
 type TimedTopic interface {
 	Topic
 	// CommittedAt returns the time of an offset of the last Fetch, in ms since 1970, or -1 if it is unknown.
-	CommittedAt(TopicPartition) int64
+	CommittedAt(registry.TopicPartition) int64
 }
 
 // Settle is for the coordinator of a group of Kafka's group protocol. It calls Settle
@@ -70,7 +70,7 @@ func firstError(list []error, err error) error {
 // committedAt returns the time of a row's offset in the topic, or -1 if it is unknown.
 func (m *Migrator) committedAt(r Row) int64 {
 	if topic, timed := m.Topic.(TimedTopic); timed {
-		return topic.CommittedAt(TopicPartition{r.Topic, r.Number})
+		return topic.CommittedAt(registry.TopicPartition{Topic: r.Topic, Number: r.Number})
 	}
 	return -1
 }
@@ -137,7 +137,7 @@ func (m *Migrator) updateKeys(ctx context.Context, f Facts) error {
 	}
 	var writes []Write
 	for _, r := range f.Rows {
-		v, ok := found[TopicPartition{r.Topic, r.Number}]
+		v, ok := found[registry.TopicPartition{Topic: r.Topic, Number: r.Number}]
 		outdated := r.InRegistry.Offset != v.Offset || v.Epoch != (offsets.Epoch{}) && v.Epoch != r.InRegistry.Epoch
 		if ok && v.Offset >= 0 && !r.Gone && r.InRegistry.Revision != 0 && outdated {
 			r.InTopic = v

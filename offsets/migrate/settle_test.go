@@ -11,7 +11,7 @@ import (
 // datedTopic dates the commit of partition 0 after the migration record, and the others before.
 type datedTopic struct{ *world }
 
-func (datedTopic) CommittedAt(p migrate.TopicPartition) int64 { return 1001 - int64(p.Partition) }
+func (datedTopic) CommittedAt(p registry.TopicPartition) int64 { return 1001 - int64(p.Number) }
 
 func TestSettleResumesAfterACrash(t *testing.T) {
 	for name, c := range map[string]struct {

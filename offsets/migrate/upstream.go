@@ -59,10 +59,10 @@ func (f Facts) secondAddress() string {
 	if f.Phase() != registry.StorageRegistry || len(f.sessions) == 0 {
 		return ""
 	}
-	inKafka := map[groupapi.Partition]int64{}
+	inKafka := map[registry.TopicPartition]int64{}
 	for _, r := range f.Rows {
 		if r.InTopic.Offset >= 0 {
-			inKafka[groupapi.Partition{Topic: r.Topic, Number: r.Number}] = r.InTopic.Offset
+			inKafka[registry.TopicPartition{Topic: r.Topic, Number: r.Number}] = r.InTopic.Offset
 		}
 	}
 	return kafkagroup.SecondAddress(f.withClients, *f.hold, inKafka)

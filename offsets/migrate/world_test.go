@@ -453,17 +453,17 @@ func (w *world) around(call func()) error {
 }
 
 // Fetch implements migrate.Topic.
-func (w *world) Fetch(_ context.Context, g string) (map[migrate.TopicPartition]migrate.Value, error) {
+func (w *world) Fetch(_ context.Context, g string) (map[registry.TopicPartition]migrate.Value, error) {
 	if w.unreachable != nil {
 		return nil, w.unreachable
 	}
-	found := map[migrate.TopicPartition]migrate.Value{}
+	found := map[registry.TopicPartition]migrate.Value{}
 	return found, w.around(func() {
 		if g == group {
 			w.cached = w.record()
 		}
 		for n, offset := range w.topic[g] {
-			found[migrate.TopicPartition{Topic: "orders", Partition: n}] = migrate.Value{Offset: offset}
+			found[registry.TopicPartition{Topic: "orders", Number: n}] = migrate.Value{Offset: offset}
 		}
 	})
 }

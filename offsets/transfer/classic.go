@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
 )
 
 // classicDescriber is optionally implemented by a Topic.
@@ -26,7 +27,7 @@ func (g *groupOffsets) readClassicMembers(ctx context.Context, topic Topic) {
 		return
 	}
 	g.consumer = found.Consumer
-	owners := map[groupapi.Partition]string{}
+	owners := map[registry.TopicPartition]string{}
 	for _, m := range found.Members {
 		g.members = append(g.members, m.ID)
 		for _, topic := range m.Topics {

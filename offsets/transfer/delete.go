@@ -268,8 +268,8 @@ func (s Stores) deleteCommits(ctx context.Context, d Deletion, list []registry.P
 	if len(d.Only) == 0 {
 		err = s.Topic.DeleteGroup(ctx, d.Group)
 	} else {
-		var partitions []groupapi.Partition
-		seen := map[groupapi.Partition]bool{}
+		var partitions []registry.TopicPartition
+		seen := map[registry.TopicPartition]bool{}
 		for _, p := range list {
 			if !seen[onTopic(p)] {
 				partitions, seen[onTopic(p)] = append(partitions, onTopic(p)), true

@@ -429,8 +429,8 @@ func (e *execution) restoreKey(ctx context.Context, r *PlanRow) error {
 // toTopic commits to the topic, where nobody else has since it was read; where somebody
 // has the row is stale. Rows of which that fails say so.
 func (e *execution) toTopic(ctx context.Context, rows []*PlanRow) {
-	puts, seen := map[groupapi.Partition]groupapi.Offset{}, map[groupapi.Partition]int64{}
-	var drops []groupapi.Partition
+	puts, seen := map[registry.TopicPartition]groupapi.Offset{}, map[registry.TopicPartition]int64{}
+	var drops []registry.TopicPartition
 	for _, r := range rows {
 		r.stale = false
 		if p := onTopic(r.place); r.InTopic.After == nil {
@@ -441,7 +441,7 @@ func (e *execution) toTopic(ctx context.Context, rows []*PlanRow) {
 	}
 	var err error
 	if len(puts) > 0 {
-		var changed []groupapi.Partition
+		var changed []registry.TopicPartition
 		if changed, err = e.Topic.Replace(ctx, e.plan.Group, puts, seen); len(changed) > 0 && err == nil {
 			err = e.outOfDate(ctx, rows, changed)
 		}
@@ -460,7 +460,7 @@ func (e *execution) toTopic(ctx context.Context, rows []*PlanRow) {
 }
 
 // outOfDate reads again what the topic has of the rows that were not committed.
-func (e *execution) outOfDate(ctx context.Context, rows []*PlanRow, changed []groupapi.Partition) error {
+func (e *execution) outOfDate(ctx context.Context, rows []*PlanRow, changed []registry.TopicPartition) error {
 	found, err := e.Topic.Fetch(ctx, e.plan.Group)
 	if err != nil {
 		return err

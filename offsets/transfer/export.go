@@ -121,7 +121,7 @@ func (e *export) addGroups(ctx context.Context, names []string) error {
 }
 
 // fetch returns the offsets in the topic, and the groups that could not be read.
-func (e *export) fetch(ctx context.Context, groups []string) (map[string]map[groupapi.Partition]groupapi.Offset, []string) {
+func (e *export) fetch(ctx context.Context, groups []string) (map[string]map[registry.TopicPartition]groupapi.Offset, []string) {
 	if e.Topic == nil || len(groups) == 0 {
 		return nil, nil
 	}
@@ -142,7 +142,7 @@ func (g *groupOffsets) switched() bool { return g.migration != nil && g.migratio
 
 // storeThatCounts returns the store from which the group goes on in the partition of l.
 func (g *groupOffsets) storeThatCounts(l Line) string {
-	p := g.named(groupapi.Partition{Topic: l.Topic, Number: l.Partition})
+	p := g.named(registry.TopicPartition{Topic: l.Topic, Number: l.Partition})
 	if l.Broker != nil && *l.Broker != p.Home {
 		return "" // the key belongs to a former topic
 	}

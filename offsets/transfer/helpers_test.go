@@ -87,8 +87,8 @@ func (w *world) join(group, member string) {
 // logs tells of logs: first and last offset, and what the partition has from a time on.
 type logs map[string][3]int64
 
-func (l logs) Logs(_ context.Context, partitions []groupapi.Partition, time int64) map[groupapi.Partition]int64 {
-	found := map[groupapi.Partition]int64{}
+func (l logs) Logs(_ context.Context, partitions []registry.TopicPartition, time int64) map[registry.TopicPartition]int64 {
+	found := map[registry.TopicPartition]int64{}
 	for _, p := range partitions {
 		if log, ok := l[p.String()]; ok {
 			found[p] = map[int64]int64{groupapi.Earliest: log[0], groupapi.Latest: log[1]}[time]

@@ -16,7 +16,6 @@ import (
 	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/zkport"
-	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -171,7 +170,7 @@ func tellUnset(jobs []*job, tell func(group string, partitions []string)) {
 	for _, j := range jobs {
 		for _, r := range j.result {
 			if r.Action != Skipped && !r.NoLog {
-				set[slot{r.Group, groupapi.Partition{Topic: r.Topic, Number: r.Partition}}] = true
+				set[slot{r.Group, registry.TopicPartition{Topic: r.Topic, Number: r.Partition}}] = true
 				if topics[r.Group] == nil {
 					topics[r.Group] = map[string]registry.TopicRecord{}
 				}
@@ -188,7 +187,7 @@ func tellUnset(jobs []*job, tell func(group string, partitions []string)) {
 		var names []string
 		for _, topic := range slices.Sorted(maps.Keys(topics[group])) {
 			for _, number := range slices.Sorted(maps.Keys(topics[group][topic].Partitions)) {
-				if !set[slot{group, groupapi.Partition{Topic: topic, Number: number}}] {
+				if !set[slot{group, registry.TopicPartition{Topic: topic, Number: number}}] {
 					names = append(names, safetext.Partition(topic, number))
 				}
 			}
@@ -326,7 +325,7 @@ func (j *job) skipReplacedKeys(topic *job) {
 	}
 	for i := range j.result {
 		r := &j.result[i]
-		offset, replaced := copies[slot{r.Group, groupapi.Partition{Topic: r.Topic, Number: r.Partition}}]
+		offset, replaced := copies[slot{r.Group, registry.TopicPartition{Topic: r.Topic, Number: r.Partition}}]
 		if replaced && (offset != r.Offset || r.Action == Kept) {
 			r.Action, r.Why = Skipped, "Kafka clients have moved the group to the topic, whose offsets are copied to the registry"
 			r.Skips = 0
@@ -366,14 +365,14 @@ type job struct {
 	created map[string]int32                // the topics that this import creates
 	copied  map[string]bool                 // see ourTopicTarget
 
-	have    map[string]map[groupapi.Partition]held // by group
+	have    map[string]map[registry.TopicPartition]held // by group
 	result  []Imported
 	entries map[string][]entry // by group
 }
 
 type slot struct {
 	group     string
-	partition groupapi.Partition
+	partition registry.TopicPartition
 }
 
 func (j *job) plan(ctx context.Context, bad *problems) error {
@@ -383,7 +382,7 @@ func (j *job) plan(ctx context.Context, bad *problems) error {
 	names := map[string]bool{}
 	for _, l := range j.lines {
 		l.Source = cmp.Or(l.Source, "the "+cmp.Or(l.Store, "source"))
-		at := slot{l.Group, groupapi.Partition{Topic: l.Topic, Number: l.Partition}}
+		at := slot{l.Group, registry.TopicPartition{Topic: l.Topic, Number: l.Partition}}
 		if other, twice := seen[at]; twice {
 			if other.Offset != l.Offset && (!j.ToEarliest || j.topics[l.Topic].NoLog) {
 				bad.add(l.Source, fmt.Errorf("%s is %d, and %d in %s; both cannot go into the %s", l, l.Offset, other.Offset, other.Source, j.target.name()))
@@ -411,11 +410,11 @@ func (j *job) plan(ctx context.Context, bad *problems) error {
 
 // extents returns the logs of lines. Those that the import creates are empty.
 func (j *job) extents(ctx context.Context, lines []Line) extents {
-	known := extents{map[groupapi.Partition]int64{}, map[groupapi.Partition]int64{}}
-	seen := map[groupapi.Partition]bool{}
-	var ask []groupapi.Partition
+	known := extents{map[registry.TopicPartition]int64{}, map[registry.TopicPartition]int64{}}
+	seen := map[registry.TopicPartition]bool{}
+	var ask []registry.TopicPartition
 	for _, l := range lines {
-		p := groupapi.Partition{Topic: l.Topic, Number: l.Partition}
+		p := registry.TopicPartition{Topic: l.Topic, Number: l.Partition}
 		if seen[p] || j.topics[l.Topic].NoLog {
 			continue
 		}
@@ -433,8 +432,8 @@ func (j *job) extents(ctx context.Context, lines []Line) extents {
 }
 
 // planLine decides what becomes of l, or returns why it is refused.
-func (j *job) planLine(l Line, have map[groupapi.Partition]held, known extents) error {
-	p := groupapi.Partition{Topic: l.Topic, Number: l.Partition}
+func (j *job) planLine(l Line, have map[registry.TopicPartition]held, known extents) error {
+	p := registry.TopicPartition{Topic: l.Topic, Number: l.Partition}
 	r := Imported{Line: l, Into: j.target.name(), Action: Written, CreatedPartitions: j.created[l.Topic]}
 	r.NoLog = j.topics[l.Topic].NoLog
 	r.OtherTopic = l.TopicID != uuid.Nil && j.ids[l.Topic] != uuid.Nil && l.TopicID != j.ids[l.Topic]

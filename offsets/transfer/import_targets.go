@@ -20,7 +20,7 @@ type target interface {
 	name() string
 	// have reads what groups have in it, by partition with its home in our registry, or
 	// without where that is of no matter.
-	have(ctx context.Context, groups []string) (map[string]map[groupapi.Partition]held, error)
+	have(ctx context.Context, groups []string) (map[string]map[registry.TopicPartition]held, error)
 	// check fails if one of the groups is in use.
 	check(ctx context.Context, groups []string) error
 	write(ctx context.Context, group string, list []entry) error
@@ -86,7 +86,7 @@ func set(names []string) map[string]bool {
 	return m
 }
 
-func (t registryTarget) have(ctx context.Context, groups []string) (map[string]map[groupapi.Partition]held, error) {
+func (t registryTarget) have(ctx context.Context, groups []string) (map[string]map[registry.TopicPartition]held, error) {
 	listed, err := t.keysByGroup(ctx, groups)
 	if err != nil {
 		return nil, err
@@ -95,10 +95,10 @@ func (t registryTarget) have(ctx context.Context, groups []string) (map[string]m
 	if err != nil {
 		return nil, err
 	}
-	found := map[string]map[groupapi.Partition]held{}
+	found := map[string]map[registry.TopicPartition]held{}
 	for _, group := range groups {
 		g := keys.Parse(t.Root, group, listed[group])
-		found[group] = map[groupapi.Partition]held{}
+		found[group] = map[registry.TopicPartition]held{}
 		for _, k := range slices.Concat(g.Offsets, g.Empty) {
 			h := held{offset: -1, revision: k.ModRevision} // what is no offset may be replaced
 			if offset, err := registry.ParseOffset(k.KV); err == nil {
@@ -168,17 +168,17 @@ func (t topicTarget) checkEach(ctx context.Context, groups []string) error {
 	return nil
 }
 
-func (t topicTarget) have(ctx context.Context, groups []string) (map[string]map[groupapi.Partition]held, error) {
+func (t topicTarget) have(ctx context.Context, groups []string) (map[string]map[registry.TopicPartition]held, error) {
 	if t.client == nil {
-		return map[string]map[groupapi.Partition]held{}, nil
+		return map[string]map[registry.TopicPartition]held{}, nil
 	}
 	got, err := stable(t.client).Fetch(ctx, groups...)
 	if err != nil {
 		return nil, err
 	}
-	found := map[string]map[groupapi.Partition]held{}
+	found := map[string]map[registry.TopicPartition]held{}
 	for group, list := range got {
-		found[group] = map[groupapi.Partition]held{}
+		found[group] = map[registry.TopicPartition]held{}
 		for p, o := range list {
 			found[group][p] = held{offset: o.Offset, hasEpoch: o.Epoch.Number() >= 0}
 		}
@@ -187,7 +187,7 @@ func (t topicTarget) have(ctx context.Context, groups []string) (map[string]map[
 }
 
 func (t topicTarget) write(ctx context.Context, group string, list []entry) error {
-	m := map[groupapi.Partition]groupapi.Offset{}
+	m := map[registry.TopicPartition]groupapi.Offset{}
 	for _, e := range list {
 		m[onTopic(e.home)] = groupapi.Offset{Offset: e.offset, Epoch: offsets.EpochOf(e.epoch), Metadata: e.metadata}
 	}
@@ -204,7 +204,7 @@ type ourTopicTarget struct {
 }
 
 // have counts a later offset in a key that the write would replace too.
-func (t ourTopicTarget) have(ctx context.Context, groups []string) (map[string]map[groupapi.Partition]held, error) {
+func (t ourTopicTarget) have(ctx context.Context, groups []string) (map[string]map[registry.TopicPartition]held, error) {
 	found, err := t.topicTarget.have(ctx, groups)
 	if err != nil {
 		return nil, err
@@ -226,7 +226,7 @@ func (t ourTopicTarget) have(ctx context.Context, groups []string) (map[string]m
 		}
 		t.copied[name] = true
 		if found[name] == nil {
-			found[name] = map[groupapi.Partition]held{}
+			found[name] = map[registry.TopicPartition]held{}
 		}
 		for p, key := range g.registry {
 			h, ok := found[name][onTopic(p)]

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/transfer"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
@@ -193,7 +192,7 @@ func TestDeleteOfATopicThatARunningGroupDoesNotRead(t *testing.T) {
 	} {
 		w, co := newTwo(t)
 		w.commit("g", partition(1, 0), "5")
-		co.groups["g"] = map[groupapi.Partition]int64{{Topic: "orders"}: 5}
+		co.groups["g"] = map[registry.TopicPartition]int64{{Topic: "orders"}: 5}
 		w.putUnder(root.Group("g").ID("c1"), registration, w.lease())
 		_, err := w.Delete(t.Context(), transfer.Deletion{Group: "g", From: transfer.Which{Registry: true, Topic: true}, Only: []transfer.Selection{{Topic: "orders"}}})
 		if got := w.both(co); deletes && (err != nil || got != "none none") || !deletes && (!errors.Is(err, transfer.ErrLive) || got != "5 5") {

@@ -76,14 +76,14 @@ func ToTime(at Place) (int64, bool, string) {
 
 // A timeAsker is an Asker that can read records.
 type timeAsker interface {
-	TimedStarts(ctx context.Context, partitions []groupapi.Partition, at time.Time) (map[groupapi.Partition]groupapi.TimedStart, error)
+	TimedStarts(ctx context.Context, partitions []registry.TopicPartition, at time.Time) (map[registry.TopicPartition]groupapi.TimedStart, error)
 }
 
 var _ timeAsker = (*groupapi.Client)(nil)
 
 // timedStarts are the places of a time in some logs.
 type timedStarts struct {
-	found map[groupapi.Partition]groupapi.TimedStart
+	found map[registry.TopicPartition]groupapi.TimedStart
 	err   error // why some are missing, if that is known
 }
 
@@ -97,7 +97,7 @@ func askTime(ctx context.Context, logs Asker, known extents, at *time.Time) (t t
 		t.found, t.err = asker.TimedStarts(ctx, partitions, *at)
 		return t
 	}
-	t.found = map[groupapi.Partition]groupapi.TimedStart{}
+	t.found = map[registry.TopicPartition]groupapi.TimedStart{}
 	// Negative times have special meanings, such as the log end.
 	for p, offset := range logs.Logs(ctx, partitions, max(0, at.UnixMilli())) {
 		t.found[p] = groupapi.TimedStart{Offset: offset}
@@ -130,11 +130,11 @@ func ShiftBy(n int64) Aim {
 // Of several lines for a partition it prefers those of a store that is reset, then those of
 // the current home, then the larger of two stores, and then the last.
 func FromLines(group string, lines []Line) (Aim, []Selection) {
-	wanted := map[groupapi.Partition][]Line{}
+	wanted := map[registry.TopicPartition][]Line{}
 	var chosen []Selection
 	for _, l := range lines {
 		if l.Group == group {
-			p := groupapi.Partition{Topic: l.Topic, Number: l.Partition}
+			p := registry.TopicPartition{Topic: l.Topic, Number: l.Partition}
 			wanted[p] = append(wanted[p], l)
 			chosen = append(chosen, Selection{Topic: l.Topic, Numbers: []int32{l.Partition}})
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
 )
 
 // loadShare reads a share group in order to change it. Its start offsets take the place of those in
@@ -75,7 +76,7 @@ func (s Stores) PlanShareReset(ctx context.Context, brokers *groupapi.Client, r 
 }
 
 func (p *Plan) executeShare(ctx context.Context) error {
-	starts := map[groupapi.Partition]int64{}
+	starts := map[registry.TopicPartition]int64{}
 	for _, r := range p.Todo() {
 		starts[onTopic(r.place)] = *r.InTopic.After
 	}

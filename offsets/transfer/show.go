@@ -199,7 +199,7 @@ func (t *Total) add(offset, lag *int64) {
 
 // Asker tells of logs; *groupapi.Client is one.
 type Asker interface {
-	Logs(ctx context.Context, partitions []groupapi.Partition, time int64) map[groupapi.Partition]int64
+	Logs(ctx context.Context, partitions []registry.TopicPartition, time int64) map[registry.TopicPartition]int64
 }
 
 // Lag compares both stores of a group with the logs. Records that cannot be read are
@@ -249,8 +249,8 @@ func behind(ends groupapi.Ends, p registry.Partition, offset *int64) *int64 {
 }
 
 // withLogs are those of partitions whose topic is there and has a log.
-func (g *groupOffsets) withLogs(partitions []registry.Partition) []groupapi.Partition {
-	var list []groupapi.Partition
+func (g *groupOffsets) withLogs(partitions []registry.Partition) []registry.TopicPartition {
+	var list []registry.TopicPartition
 	for _, p := range partitions {
 		if rec, ok := g.topics[p.Topic]; ok && !rec.NoLog {
 			list = append(list, onTopic(p))
@@ -260,17 +260,19 @@ func (g *groupOffsets) withLogs(partitions []registry.Partition) []groupapi.Part
 }
 
 // extents are where logs start and end, as far as anybody tells.
-type extents struct{ starts, ends map[groupapi.Partition]int64 }
+type extents struct {
+	starts, ends map[registry.TopicPartition]int64
+}
 
 // askLimit bounds each question about logs. It is longer than a groupapi.Client waits for a
 // silent broker, so that the second question does not wait for it again.
 const askLimit = 6 * time.Second
 
-func askLogs(ctx context.Context, logs Asker, partitions []groupapi.Partition) extents {
+func askLogs(ctx context.Context, logs Asker, partitions []registry.TopicPartition) extents {
 	if logs == nil || len(partitions) == 0 {
 		return extents{}
 	}
-	ask := func(time int64) map[groupapi.Partition]int64 {
+	ask := func(time int64) map[registry.TopicPartition]int64 {
 		ctx, cancel := context.WithTimeout(ctx, askLimit)
 		defer cancel()
 		return logs.Logs(ctx, partitions, time)

@@ -84,10 +84,10 @@ type Stores struct {
 type Topic interface {
 	Groups(ctx context.Context) ([]groupapi.Group, error)
 	CheckUnused(ctx context.Context, group string) error
-	Fetch(ctx context.Context, groups ...string) (map[string]map[groupapi.Partition]groupapi.Offset, error)
-	Commit(ctx context.Context, group string, list map[groupapi.Partition]groupapi.Offset) error
-	Replace(ctx context.Context, group string, list map[groupapi.Partition]groupapi.Offset, seen map[groupapi.Partition]int64) (changed []groupapi.Partition, err error)
-	DeleteOffsets(ctx context.Context, group string, list []groupapi.Partition) error
+	Fetch(ctx context.Context, groups ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, error)
+	Commit(ctx context.Context, group string, list map[registry.TopicPartition]groupapi.Offset) error
+	Replace(ctx context.Context, group string, list map[registry.TopicPartition]groupapi.Offset, seen map[registry.TopicPartition]int64) (changed []registry.TopicPartition, err error)
+	DeleteOffsets(ctx context.Context, group string, list []registry.TopicPartition) error
 	DeleteGroup(ctx context.Context, group string) error
 	Topics(ctx context.Context, names ...string) (map[string]int32, error)
 	TopicIDs(ctx context.Context) (map[string]uuid.UUID, error)
@@ -194,7 +194,7 @@ func (g *groupOffsets) readTopic(ctx context.Context, s Stores) error {
 	return nil
 }
 
-func (g *groupOffsets) addCommits(list map[groupapi.Partition]groupapi.Offset) {
+func (g *groupOffsets) addCommits(list map[registry.TopicPartition]groupapi.Offset) {
 	for p, o := range list {
 		g.topic[g.named(p)] = o
 	}
@@ -278,7 +278,7 @@ func isZooKeeperForm(g *keys.Group, p keys.Problem) bool {
 
 // named gives a partition of the topic the home that the registry knows it by: that of
 // the topic record, or for a topic that is gone the highest under which it has an offset.
-func (g *groupOffsets) named(p groupapi.Partition) registry.Partition {
+func (g *groupOffsets) named(p registry.TopicPartition) registry.Partition {
 	if home, ok := homeOf(g.topics, p.Topic, p.Number); ok {
 		return home
 	}
@@ -384,6 +384,6 @@ func (g *groupOffsets) current() Which {
 	return whichOf(g.own)
 }
 
-func onTopic(p registry.Partition) groupapi.Partition {
-	return groupapi.Partition{Topic: p.Topic, Number: p.Number}
+func onTopic(p registry.Partition) registry.TopicPartition {
+	return p.TopicPartition()
 }

@@ -22,7 +22,7 @@ import (
 
 // topic is the topic of offsets, in which a group has them by partition.
 type topic struct {
-	groups map[string]map[groupapi.Partition]int64
+	groups map[string]map[registry.TopicPartition]int64
 	before func() // is called ahead of a commit, once
 }
 
@@ -35,12 +35,12 @@ func (t *topic) Groups(context.Context) (list []groupapi.Group, err error) {
 
 func (t *topic) CheckUnused(context.Context, string) error { return nil }
 
-func (t *topic) Fetch(_ context.Context, groups ...string) (map[string]map[groupapi.Partition]groupapi.Offset, error) {
-	found := map[string]map[groupapi.Partition]groupapi.Offset{}
+func (t *topic) Fetch(_ context.Context, groups ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, error) {
+	found := map[string]map[registry.TopicPartition]groupapi.Offset{}
 	for _, g := range groups {
 		for p, offset := range t.groups[g] {
 			if found[g] == nil {
-				found[g] = map[groupapi.Partition]groupapi.Offset{}
+				found[g] = map[registry.TopicPartition]groupapi.Offset{}
 			}
 			found[g][p] = groupapi.Offset{Offset: offset}
 		}
@@ -48,13 +48,13 @@ func (t *topic) Fetch(_ context.Context, groups ...string) (map[string]map[group
 	return found, nil
 }
 
-func (t *topic) Commit(_ context.Context, group string, list map[groupapi.Partition]groupapi.Offset) error {
+func (t *topic) Commit(_ context.Context, group string, list map[registry.TopicPartition]groupapi.Offset) error {
 	if f := t.before; f != nil {
 		t.before = nil
 		f()
 	}
 	if t.groups[group] == nil {
-		t.groups[group] = map[groupapi.Partition]int64{}
+		t.groups[group] = map[registry.TopicPartition]int64{}
 	}
 	for p, o := range list {
 		t.groups[group][p] = o.Offset
@@ -62,12 +62,12 @@ func (t *topic) Commit(_ context.Context, group string, list map[groupapi.Partit
 	return nil
 }
 
-func (t *topic) Replace(ctx context.Context, group string, list map[groupapi.Partition]groupapi.Offset, seen map[groupapi.Partition]int64) ([]groupapi.Partition, error) {
+func (t *topic) Replace(ctx context.Context, group string, list map[registry.TopicPartition]groupapi.Offset, seen map[registry.TopicPartition]int64) ([]registry.TopicPartition, error) {
 	if f := t.before; f != nil {
 		t.before = nil
 		f()
 	}
-	var changed []groupapi.Partition
+	var changed []registry.TopicPartition
 	list = maps.Clone(list)
 	for p := range list {
 		stands, ok := t.groups[group][p]
@@ -82,8 +82,8 @@ func (t *topic) Replace(ctx context.Context, group string, list map[groupapi.Par
 	return changed, t.Commit(ctx, group, list)
 }
 
-func (t *topic) DeleteOffsets(_ context.Context, group string, list []groupapi.Partition) error {
-	maps.DeleteFunc(t.groups[group], func(p groupapi.Partition, _ int64) bool {
+func (t *topic) DeleteOffsets(_ context.Context, group string, list []registry.TopicPartition) error {
+	maps.DeleteFunc(t.groups[group], func(p registry.TopicPartition, _ int64) bool {
 		for _, gone := range list {
 			if p == gone {
 				return true
@@ -107,20 +107,20 @@ func (t *topic) TopicIDs(context.Context) (map[string]uuid.UUID, error) { return
 
 func newTwo(t *testing.T) (*world, *topic) {
 	w := newWorld(t)
-	co := &topic{groups: map[string]map[groupapi.Partition]int64{}}
+	co := &topic{groups: map[string]map[registry.TopicPartition]int64{}}
 	w.Topic = co
 	w.logs = logs{"orders/0": {0, 1000}, "orders/1": {0, 1000}, "orders/2": {0, 1000}}
 	return w, co
 }
 
 func (t *topic) set(offset int64) {
-	t.groups["g"] = map[groupapi.Partition]int64{{Topic: "orders"}: offset}
+	t.groups["g"] = map[registry.TopicPartition]int64{{Topic: "orders"}: offset}
 }
 
 // both is what the stores have of orders/0 for group g.
 func (w *world) both(co *topic) string {
 	inTopic := "none"
-	if offset, ok := co.groups["g"][groupapi.Partition{Topic: "orders"}]; ok {
+	if offset, ok := co.groups["g"][registry.TopicPartition{Topic: "orders"}]; ok {
 		inTopic = show(&offset)
 	}
 	return w.get(root.Group("g").Offset(partition(1, 0))) + " " + inTopic
@@ -558,7 +558,7 @@ func TestWhatComesBetweenLookAndDeed(t *testing.T) {
 	w, _ := newTwo(t)
 	w.commit("g", partition(1, 0), "10")
 	w.Registry = &acting{w.st, func() { w.join("g", "c1") }}
-	co := &topic{groups: map[string]map[groupapi.Partition]int64{}}
+	co := &topic{groups: map[string]map[registry.TopicPartition]int64{}}
 	co.set(10)
 	for range 2 {
 		if _, err := w.Delete(t.Context(), transfer.Deletion{Group: "g", From: transfer.Which{Registry: true, Topic: true}}); !errors.Is(err, transfer.ErrLive) || w.orders("g") != "10 none none" {
@@ -576,7 +576,7 @@ func TestTotals(t *testing.T) {
 	w, co := newTwo(t)
 	w.commit("g", partition(1, 0), "10")
 	w.commit("g", partition(2, 1), "1007")
-	co.groups["g"] = map[groupapi.Partition]int64{{Topic: "orders"}: 10, {Topic: "orders", Number: 2}: 400}
+	co.groups["g"] = map[registry.TopicPartition]int64{{Topic: "orders"}: 10, {Topic: "orders", Number: 2}: 400}
 	l, _, err := w.Lag(t.Context(), "g", w.logs)
 	if err != nil || l.Registry != (transfer.Total{Committed: 2, Lag: 990, Unknown: 1, PastEnd: 1}) || l.InTopic != (transfer.Total{Committed: 2, Lag: 1590, Unknown: 1}) {
 		t.Errorf("%v: %+v, %+v", err, l.Registry, l.InTopic)

@@ -7,21 +7,22 @@ import (
 
 	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
 )
 
 // A StableTopic is a Topic that can wait for pending offsets. Resets and imports then do, because
 // they decide by what they read.
 type StableTopic interface {
 	Topic
-	FetchStable(ctx context.Context, groups ...string) (map[string]map[groupapi.Partition]groupapi.Offset, error)
+	FetchStable(ctx context.Context, groups ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, error)
 }
 
 // An EndAsker is an Asker that knows of transactions. Lag then omits markers, and a reset to the
 // end of a log stops before an open transaction.
 type EndAsker interface {
 	Asker
-	StableEnds(ctx context.Context, partitions []groupapi.Partition) (map[groupapi.Partition]int64, error)
-	Ends(ctx context.Context, partitions []groupapi.Partition, readers func(groupapi.Partition) []int64, probes *groupapi.Probes) (groupapi.Ends, error)
+	StableEnds(ctx context.Context, partitions []registry.TopicPartition) (map[registry.TopicPartition]int64, error)
+	Ends(ctx context.Context, partitions []registry.TopicPartition, readers func(registry.TopicPartition) []int64, probes *groupapi.Probes) (groupapi.Ends, error)
 }
 
 var (
@@ -39,7 +40,7 @@ func stable(t Topic) Topic {
 
 type waitingTopic struct{ StableTopic }
 
-func (t waitingTopic) Fetch(ctx context.Context, groups ...string) (map[string]map[groupapi.Partition]groupapi.Offset, error) {
+func (t waitingTopic) Fetch(ctx context.Context, groups ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, error) {
 	return t.FetchStable(ctx, groups...)
 }
 
@@ -50,7 +51,7 @@ func (s Stores) loadStable(ctx context.Context, group string) (*groupOffsets, er
 }
 
 // stableEnds returns the last stable offsets of the logs whose ends are known.
-func stableEnds(ctx context.Context, logs Asker, known extents) map[groupapi.Partition]int64 {
+func stableEnds(ctx context.Context, logs Asker, known extents) map[registry.TopicPartition]int64 {
 	asker, ok := logs.(EndAsker)
 	if !ok || len(known.ends) == 0 {
 		return known.ends
@@ -67,7 +68,7 @@ func (g *groupOffsets) askEnds(ctx context.Context, logs Asker, known extents) g
 	if !ok || len(known.ends) == 0 {
 		return groupapi.Ends{Offsets: known.ends}
 	}
-	readers := map[groupapi.Partition][]int64{}
+	readers := map[registry.TopicPartition][]int64{}
 	for p, o := range g.registry {
 		readers[onTopic(p)] = append(readers[onTopic(p)], o.Offset)
 	}
@@ -77,6 +78,6 @@ func (g *groupOffsets) askEnds(ctx context.Context, logs Asker, known extents) g
 	ctx, cancel := context.WithTimeout(ctx, askLimit)
 	defer cancel()
 	// The lag of a log that is left out is shown as unknown.
-	ends, _ := asker.Ends(ctx, slices.Collect(maps.Keys(known.ends)), func(p groupapi.Partition) []int64 { return readers[p] }, nil)
+	ends, _ := asker.Ends(ctx, slices.Collect(maps.Keys(known.ends)), func(p registry.TopicPartition) []int64 { return readers[p] }, nil)
 	return ends
 }

@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -43,13 +42,13 @@ func (s Stores) createInKafka(ctx context.Context, in Import, need map[string]in
 
 // aheadInKafka returns a note if the group in Kafka is ahead of lines that go to the registry alone.
 func (g *groupOffsets) aheadInKafka(lines []*Line) string {
-	inKafka := map[groupapi.Partition]int64{}
+	inKafka := map[registry.TopicPartition]int64{}
 	for p, o := range g.topic {
 		inKafka[onTopic(p)] = o.Offset
 	}
 	var ahead []string
 	for _, l := range lines {
-		if p := (groupapi.Partition{Topic: l.Topic, Number: l.Partition}); inKafka[p] > l.Offset {
+		if p := (registry.TopicPartition{Topic: l.Topic, Number: l.Partition}); inKafka[p] > l.Offset {
 			ahead = append(ahead, safetext.Partition(p.Topic, p.Number))
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/registry"
 )
 
 // When a log loses its end, new records take the lost offsets in a new leader epoch. So the consumer commits
@@ -75,7 +76,7 @@ func (c epochCheck) confirms(offset int64) bool { return c.offset == offset && c
 // checkEpochs asks where the committed epochs end. It follows askBounds.
 func (d *driver) checkEpochs(list []*delivery, positions []offsets.Fetched) []epochCheck {
 	checks := make([]epochCheck, len(list))
-	questions := map[topicNumber]*epochCheck{}
+	questions := map[registry.TopicPartition]*epochCheck{}
 	byTopic := map[string][]kmsg.OffsetForLeaderEpochRequestTopicPartition{}
 	for i, o := range list {
 		f, last, c := positions[i], o.bounds[timestampLatest], &checks[i]
@@ -100,7 +101,7 @@ func (d *driver) checkEpochs(list []*delivery, positions []offsets.Fetched) []ep
 	return checks
 }
 
-func (d *driver) askEpochEnds(byTopic map[string][]kmsg.OffsetForLeaderEpochRequestTopicPartition, questions map[topicNumber]*epochCheck) {
+func (d *driver) askEpochEnds(byTopic map[string][]kmsg.OffsetForLeaderEpochRequestTopicPartition, questions map[registry.TopicPartition]*epochCheck) {
 	ctx, cancel := context.WithTimeout(d.sessionContext(), listLimit)
 	defer cancel()
 	req := kmsg.NewPtrOffsetForLeaderEpochRequest()
@@ -112,7 +113,7 @@ func (d *driver) askEpochEnds(byTopic map[string][]kmsg.OffsetForLeaderEpochRequ
 		if asked, ok := shard.Req.(*kmsg.OffsetForLeaderEpochRequest); ok && shard.Err != nil {
 			for _, t := range asked.Topics {
 				for _, p := range t.Partitions {
-					questions[topicNumber{t.Topic, p.Partition}].err = client.ExplainDenial(d.fetch.dialer, shard.Err)
+					questions[registry.TopicPartition{Topic: t.Topic, Number: p.Partition}].err = client.ExplainDenial(d.fetch.dialer, shard.Err)
 				}
 			}
 		}
@@ -122,7 +123,7 @@ func (d *driver) askEpochEnds(byTopic map[string][]kmsg.OffsetForLeaderEpochRequ
 		}
 		for _, t := range res.Topics {
 			for _, p := range t.Partitions {
-				if c := questions[topicNumber{t.Topic, p.Partition}]; c != nil {
+				if c := questions[registry.TopicPartition{Topic: t.Topic, Number: p.Partition}]; c != nil {
 					c.end, c.epoch, c.err = p.EndOffset, offsets.EpochOf(p.LeaderEpoch), kerr.ErrorForCode(p.ErrorCode)
 				}
 			}

@@ -3,6 +3,8 @@ package consumer
 import (
 	"cmp"
 	"slices"
+
+	"github.com/muster-io/muster/registry"
 )
 
 func (f *fetcher) noteReturning(list []*delivery) {
@@ -21,7 +23,7 @@ func (f *fetcher) takeReturning(numbers map[string][]int32) bool {
 	}
 	for topic, list := range numbers {
 		for _, number := range list {
-			delete(f.returning, topicNumber{topic, number})
+			delete(f.returning, registry.TopicPartition{Topic: topic, Number: number})
 		}
 	}
 	return len(f.returning) < before
@@ -47,7 +49,7 @@ func (f *fetcher) orderFetch(_ map[string]map[int32]int64, topics []string, numb
 		turns = turns[:0]
 		for _, number := range list {
 			t := turn{number: number}
-			if s, wanted := f.want[topicNumber{topic, number}]; wanted {
+			if s, wanted := f.want[registry.TopicPartition{Topic: topic, Number: number}]; wanted {
 				t.rank = s.o.seat.Rank()
 			}
 			turns = append(turns, t)

@@ -386,10 +386,10 @@ func (d *driver) askOffsets(ctx context.Context, level Isolation, list []registr
 	}
 	ctx, cancel := context.WithTimeout(ctx, listLimit)
 	defer cancel()
-	index := map[topicNumber]int{}
+	index := map[registry.TopicPartition]int{}
 	byTopic := map[string]*kmsg.ListOffsetsRequestTopic{}
 	for i, partition := range list {
-		index[topicNumber{partition.Topic, partition.Number}] = i
+		index[partition.TopicPartition()] = i
 		t := byTopic[partition.Topic]
 		if t == nil {
 			t = &kmsg.ListOffsetsRequestTopic{Topic: partition.Topic}
@@ -420,7 +420,7 @@ func (d *driver) askOffsets(ctx context.Context, level Isolation, list []registr
 			}
 			for _, t := range asked.Topics {
 				for _, p := range t.Partitions {
-					out[index[topicNumber{t.Topic, p.Partition}]].err = err
+					out[index[registry.TopicPartition{Topic: t.Topic, Number: p.Partition}]].err = err
 				}
 			}
 		}
@@ -429,7 +429,7 @@ func (d *driver) askOffsets(ctx context.Context, level Isolation, list []registr
 		}
 		for _, t := range res.Topics {
 			for _, p := range t.Partitions {
-				if i, ok := index[topicNumber{t.Topic, p.Partition}]; ok {
+				if i, ok := index[registry.TopicPartition{Topic: t.Topic, Number: p.Partition}]; ok {
 					out[i] = logOffset{p.Offset, p.LeaderEpoch, kerr.ErrorForCode(p.ErrorCode)}
 				}
 			}

@@ -245,7 +245,7 @@ func (d *driver) createInTopic(ctx context.Context, withheld []registry.Cond, p 
 		return err
 	}
 	defer daemons.Close()
-	key := groupapi.Partition{Topic: p.Topic, Number: p.Number}
-	_, err = daemons.Replace(ctx, d.c.cfg.Group, map[groupapi.Partition]groupapi.Offset{key: {Offset: offset}}, map[groupapi.Partition]int64{key: offsets.None})
+	key := p.TopicPartition()
+	_, err = daemons.Replace(ctx, d.c.cfg.Group, map[registry.TopicPartition]groupapi.Offset{key: {Offset: offset}}, map[registry.TopicPartition]int64{key: offsets.None})
 	return err
 }

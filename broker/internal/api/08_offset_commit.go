@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/registry"
 )
 
 // OffsetCommit (key 8): stores the offsets of a group.
@@ -162,9 +163,9 @@ func (h *handlers) listCommits(r *wire.Request, req *kmsg.OffsetCommitRequest, s
 	}
 	c.list, c.counts = make([]OffsetCommit, 0, n), make([]int, len(req.Topics))
 	once := req.Version <= offsetCommitTopic && n > 1
-	var seen map[topicPartition]int
+	var seen map[registry.TopicPartition]int
 	if once {
-		seen = make(map[topicPartition]int, n)
+		seen = make(map[registry.TopicPartition]int, n)
 	}
 	resolve := h.resolver(r)
 	fences, denials := 0, 0
@@ -199,7 +200,7 @@ func (h *handlers) listCommits(r *wire.Request, req *kmsg.OffsetCommitRequest, s
 				}
 			}
 			if once {
-				tp := topicPartition{in.Topic, part.Partition}
+				tp := registry.TopicPartition{Topic: in.Topic, Number: part.Partition}
 				if at, twice := seen[tp]; twice {
 					c.list[at] = commit
 					continue
@@ -215,11 +216,6 @@ func (h *handlers) listCommits(r *wire.Request, req *kmsg.OffsetCommitRequest, s
 		return c, fmt.Errorf("%d of %d partitions have a fence", fences, n)
 	}
 	return c, nil
-}
-
-type topicPartition struct {
-	topic     string
-	partition int32
 }
 
 func (h *handlers) oneCommit(req *kmsg.OffsetCommitRequest, ref topicRef, topic Topic, part *kmsg.OffsetCommitRequestTopicPartition) OffsetCommit {

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/registry"
 )
 
 // DescribeShareGroupOffsets (key 90): the start offsets of share groups, which the coordinator reads
@@ -95,7 +96,7 @@ func (r *shareOffsetsReader) readGroup(ctx context.Context, asked []askedShareTo
 		asked = slices.DeleteFunc(topicsOfShareOffsets(all), func(t askedShareTopic) bool { return !r.may.Sees(t.Topic) })
 	}
 	// A partition that is named again keeps its first place, and is answered only there.
-	places, topics := map[namedPartition]*kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition{}, r.cluster.Snapshot().Topics
+	places, topics := map[registry.TopicPartition]*kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition{}, r.cluster.Snapshot().Topics
 	for _, in := range asked {
 		denied := r.may.need(access.Describe, access.Topic(in.Topic))
 		t := kmsg.DescribeShareGroupOffsetsResponseGroupTopic{Topic: in.Topic}
@@ -104,7 +105,7 @@ func (r *shareOffsetsReader) readGroup(ctx context.Context, asked []askedShareTo
 			t.TopicID = topic.ID
 		}
 		for _, n := range in.Partitions {
-			if key := (namedPartition{in.Topic, n}); places[key] == nil {
+			if key := (registry.TopicPartition{Topic: in.Topic, Number: n}); places[key] == nil {
 				t.Partitions = append(t.Partitions, kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition{Partition: n, StartOffset: -1, Lag: -1, ErrorCode: r.code(denied)})
 				places[key] = &t.Partitions[len(t.Partitions)-1]
 			}
@@ -116,9 +117,9 @@ func (r *shareOffsetsReader) readGroup(ctx context.Context, asked []askedShareTo
 }
 
 // fill reads those partitions of list that have a place without an error.
-func (r *shareOffsetsReader) fill(ctx context.Context, group string, list []*ShareOffset, places map[namedPartition]*kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition) {
+func (r *shareOffsetsReader) fill(ctx context.Context, group string, list []*ShareOffset, places map[registry.TopicPartition]*kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition) {
 	list = slices.DeleteFunc(list, func(o *ShareOffset) bool {
-		p := places[namedPartition{o.Topic, o.Partition}]
+		p := places[registry.TopicPartition{Topic: o.Topic, Number: o.Partition}]
 		return p == nil || p.ErrorCode != 0
 	})
 	if len(list) == 0 {
@@ -128,7 +129,7 @@ func (r *shareOffsetsReader) fill(ctx context.Context, group string, list []*Sha
 	r.lettersRead.Add(int64(letters * len(list)))
 	r.opts.ShareGroups.ReadShareOffsets(ctx, group, list, letters)
 	for _, o := range list {
-		p := places[namedPartition{o.Topic, o.Partition}]
+		p := places[registry.TopicPartition{Topic: o.Topic, Number: o.Partition}]
 		if o.Err != nil {
 			p.ErrorCode, p.ErrorMessage = r.shareGroupError(r.req, group, o.Err)
 			continue

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/wire"
 	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/registry"
 )
 
 // AlterShareGroupOffsets (key 91): sets start offsets of a share group without members, and drops the
@@ -22,7 +23,7 @@ func (h *handlers) alterShareGroupOffsets(_ context.Context, r *wire.Request) wi
 	req := r.Body.(*kmsg.AlterShareGroupOffsetsRequest)
 	return func(ctx context.Context) (kmsg.Response, error) {
 		resp, may := &kmsg.AlterShareGroupOffsetsResponse{}, h.rightsOf(r)
-		var results map[namedPartition]*ShareOffset
+		var results map[registry.TopicPartition]*ShareOffset
 		err := may.needShareGroup(access.Read, req.GroupID)
 		if err == nil {
 			results, err = h.alterShareOffsets(ctx, may, req)
@@ -38,7 +39,7 @@ func (h *handlers) alterShareGroupOffsets(_ context.Context, r *wire.Request) wi
 		for _, in := range req.Topics {
 			t := kmsg.AlterShareGroupOffsetsResponseTopic{Topic: in.Topic, Partitions: make([]kmsg.AlterShareGroupOffsetsResponseTopicPartition, len(in.Partitions))}
 			for i, p := range in.Partitions {
-				o, out := results[namedPartition{in.Topic, p.Partition}], &t.Partitions[i]
+				o, out := results[registry.TopicPartition{Topic: in.Topic, Number: p.Partition}], &t.Partitions[i]
 				t.TopicID, out.Partition = o.TopicID, p.Partition
 				out.ErrorCode, out.ErrorMessage = h.shareGroupError(req, req.GroupID, o.Err)
 			}
@@ -50,9 +51,9 @@ func (h *handlers) alterShareGroupOffsets(_ context.Context, r *wire.Request) wi
 
 var errShareStart = refuse(kerr.InvalidRequest, "a start offset is 0 or more, or -1")
 
-func (h *handlers) alterShareOffsets(ctx context.Context, may rights, req *kmsg.AlterShareGroupOffsetsRequest) (map[namedPartition]*ShareOffset, error) {
+func (h *handlers) alterShareOffsets(ctx context.Context, may rights, req *kmsg.AlterShareGroupOffsetsRequest) (map[registry.TopicPartition]*ShareOffset, error) {
 	var valid []*ShareOffset
-	results, topics := map[namedPartition]*ShareOffset{}, h.cluster.Snapshot().Topics
+	results, topics := map[registry.TopicPartition]*ShareOffset{}, h.cluster.Snapshot().Topics
 	for _, in := range req.Topics {
 		denied := may.need(access.Read, access.Topic(in.Topic))
 		topic, _ := topics.Get(in.Topic)
@@ -68,10 +69,12 @@ func (h *handlers) alterShareOffsets(ctx context.Context, may rights, req *kmsg.
 			default:
 				valid = append(valid, o)
 			}
-			results[namedPartition{in.Topic, p.Partition}] = o
+			results[registry.TopicPartition{Topic: in.Topic, Number: p.Partition}] = o
 		}
 	}
-	valid = slices.DeleteFunc(valid, func(o *ShareOffset) bool { return results[namedPartition{o.Topic, o.Partition}] != o })
+	valid = slices.DeleteFunc(valid, func(o *ShareOffset) bool {
+		return results[registry.TopicPartition{Topic: o.Topic, Number: o.Partition}] != o
+	})
 	return results, h.opts.ShareGroups.AlterShareOffsets(ctx, req.GroupID, valid)
 }
 

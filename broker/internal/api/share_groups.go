@@ -38,12 +38,6 @@ type ShareOffset struct {
 	Err         error
 }
 
-// namedPartition identifies a ShareOffset within a group.
-type namedPartition struct {
-	topic  string
-	number int32
-}
-
 func (h *handlers) registerShareGroups(srv *wire.Server) {
 	// Without a coordinator this one is still served, so that a consumer can show the reason.
 	srv.Register(int16(kmsg.ShareGroupHeartbeat), shareGroupHeartbeatVersion, shareGroupHeartbeatVersion, h.shareGroupHeartbeat)

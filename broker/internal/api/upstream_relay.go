@@ -6,6 +6,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/registry"
 )
 
 // A request about partitions is first answered as if there were no Kafka. A relay then puts the
@@ -15,25 +17,20 @@ import (
 // client ask again.
 const relayWait = 5 * time.Second
 
-type partitionRef struct {
-	topic  string
-	number int32
-}
-
 // relay matches Kafka's answers with the entries of a response, which have the type P.
 type relay[P any] struct {
 	kafka   KafkaTopics
 	topics  TopicSet
 	denied  map[string]error
 	failed  map[string]error
-	entries map[partitionRef]*P
+	entries map[registry.TopicPartition]*P
 	fail    func(*P, error)
 }
 
 // newRelay returns a relay for n topics, but for those that are denied. fail makes an entry report an error.
 func newRelay[P any](ctx context.Context, h *handlers, denied map[string]error, n int, topic func(i int) string, fail func(*P, error)) *relay[P] {
 	failed := h.findTopics(ctx, denied, n, topic, false)
-	return &relay[P]{kafka: h.opts.Kafka.Topics, topics: h.cluster.Snapshot().Topics, denied: denied, failed: failed, entries: map[partitionRef]*P{}, fail: fail}
+	return &relay[P]{kafka: h.opts.Kafka.Topics, topics: h.cluster.Snapshot().Topics, denied: denied, failed: failed, entries: map[registry.TopicPartition]*P{}, fail: fail}
 }
 
 // add reports whether Kafka is to be asked about a partition. Its entry then has an error that clients
@@ -41,7 +38,7 @@ func newRelay[P any](ctx context.Context, h *handlers, denied map[string]error, 
 func (r *relay[P]) add(topic string, number int32, entry *P) bool {
 	t, _ := r.topics.Get(topic)
 	_, exists := t.Partition(number)
-	switch ref := (partitionRef{topic, number}); {
+	switch ref := (registry.TopicPartition{Topic: topic, Number: number}); {
 	case r.denied[topic] != nil:
 	case r.failed[topic] != nil:
 		r.fail(entry, r.failed[topic])
@@ -73,7 +70,7 @@ func (r *relay[P]) ask(ctx context.Context, req kmsg.Request) (responses []kmsg.
 
 // answered takes Kafka's error code for a partition. It returns the entry if there is no error.
 func (r *relay[P]) answered(topic string, number int32, code int16) *P {
-	entry, err := r.entries[partitionRef{topic, number}], kerr.TypedErrorForCode(code)
+	entry, err := r.entries[registry.TopicPartition{Topic: topic, Number: number}], kerr.TypedErrorForCode(code)
 	if entry == nil || err == nil {
 		return entry
 	}

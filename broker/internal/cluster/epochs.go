@@ -74,7 +74,7 @@ func (r *Reconciler) raiseEpochsOf(ctx context.Context, topic string, list []*lo
 	root := r.opts.Root
 	reads := []registry.Op{registry.Get(root.Topic(topic))}
 	for _, e := range list {
-		reads = append(reads, registry.Get(root.PartitionState(topic, e.Partition)))
+		reads = append(reads, registry.Get(root.PartitionState(topic, e.Number)))
 	}
 	res, err := r.opts.Store.Txn(ctx, registry.Txn{Then: reads})
 	if err != nil || len(res.Items[0].KVs) == 0 {
@@ -84,7 +84,7 @@ func (r *Reconciler) raiseEpochsOf(ctx context.Context, topic string, list []*lo
 	_, record, readable, _ := root.ParseTopic(kv)
 	write := registry.Txn{If: []registry.Cond{registry.ModifiedAt(kv.Key, kv.ModRevision)}}
 	for i, e := range list {
-		replicas := record.Partitions[e.Partition]
+		replicas := record.Partitions[e.Number]
 		if !readable || record.ID() != e.TopicID || len(replicas) == 0 {
 			continue
 		}

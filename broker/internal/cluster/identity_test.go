@@ -8,7 +8,6 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/storage"
 	"github.com/muster-io/muster/registry"
 )
@@ -112,7 +111,7 @@ func TestAnotherTopicInOneStep(t *testing.T) {
 			t.Fatal(err)
 		}
 		nd.apply(c.step)
-		if id := nd.logs.StoredTopicID(logs.ID{Topic: "t"}); id != other {
+		if id := nd.logs.StoredTopicID(registry.TopicPartition{Topic: "t"}); id != other {
 			t.Errorf("%s: the log is that of %q", name, id)
 		}
 		if _, err := nd.state.Partition("t", 0); err != nil {

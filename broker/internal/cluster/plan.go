@@ -56,7 +56,7 @@ type (
 	// stored with a log, else a new one after the delay. Without logs it cancels that.
 	scheduleAdoption struct {
 		topic, former string
-		logs          []logs.ID
+		logs          []registry.TopicPartition
 		delay         time.Duration
 	}
 	// scheduleDeletion has the janitor finish a deletion after the delay, or cancels that.
@@ -82,7 +82,7 @@ type planner struct {
 	topicDefaults map[string]string
 	catalog       *catalog.Catalog
 	logs          interface {
-		Get(logs.ID) *logs.Entry
+		Get(registry.TopicPartition) *logs.Entry
 		Backlog() int
 	}
 }
@@ -180,17 +180,17 @@ func (p *planner) diffTopic(c *logChanges, before, after api.Topic, settings log
 			continue
 		}
 		// Even a partition that is led elsewhere may have left a directory here.
-		r := logs.Removal{ID: logs.ID{Topic: before.Name, Partition: info.Number}, Reason: logs.Vanished}
+		r := logs.Removal{TopicPartition: registry.TopicPartition{Topic: before.Name, Number: info.Number}, Reason: logs.Vanished}
 		if deleted {
 			r.Reason = logs.Deleted
 		}
-		if have := p.logs.Get(r.ID); have != nil {
+		if have := p.logs.Get(r.TopicPartition); have != nil {
 			r.Log = have.Log
 		}
 		c.remove = append(c.remove, r)
 	}
 	for _, info := range after.Partitions {
-		id := logs.ID{Topic: after.Name, Partition: info.Number}
+		id := registry.TopicPartition{Topic: after.Name, Number: info.Number}
 		want := logs.Spec{TopicID: after.ID, Epoch: info.LeaderEpoch, Settings: settings}
 		led := info.Leader == p.brokerID && after.ID != uuid.Nil && !info.InEtcd
 		was, existed := before.Partition(info.Number)
@@ -198,20 +198,20 @@ func (p *planner) diffTopic(c *logChanges, before, after api.Topic, settings log
 		case have == nil && info.InEtcd && existed && !was.InEtcd && before.ID == after.ID:
 			// A former leader may still have a directory. One that appears later belongs to a move
 			// back to this disk, and must stay.
-			c.remove = append(c.remove, logs.Removal{ID: id, Reason: logs.Moved})
+			c.remove = append(c.remove, logs.Removal{TopicPartition: id, Reason: logs.Moved})
 		case have == nil || have.TopicID != after.ID: // none, or removed above
 			if led {
-				c.open = append(c.open, logs.Entry{ID: id, Spec: want})
+				c.open = append(c.open, logs.Entry{TopicPartition: id, Spec: want})
 			}
 		case info.InEtcd:
-			c.remove = append(c.remove, logs.Removal{ID: id, Log: have.Log, Reason: logs.Moved})
+			c.remove = append(c.remove, logs.Removal{TopicPartition: id, Log: have.Log, Reason: logs.Moved})
 		case led && have.Spec == want: // open, in the backlog, or waiting for a retry
 		case led && have.Log != nil && (have.Epoch == want.Epoch || have.Log.LeaderEpoch() == want.Epoch):
 			changed := *have
 			changed.Spec = want
 			c.reconfigure = append(c.reconfigure, changed)
 		default:
-			c.remove = append(c.remove, logs.Removal{ID: id, Log: have.Log, Reason: logs.LeaderChanged})
+			c.remove = append(c.remove, logs.Removal{TopicPartition: id, Log: have.Log, Reason: logs.LeaderChanged})
 			if led {
 				c.open = append(c.open, have.Successor(want))
 			}
@@ -226,7 +226,7 @@ func (p *planner) planAdoption(name string, topic api.Topic) scheduleAdoption {
 	if former, missing := p.catalog.MissingID(name); missing {
 		s.former, s.logs = former, ledBy(topic, p.brokerID)
 		if i := slices.IndexFunc(topic.Partitions, func(info api.PartitionInfo) bool { return info.InEtcd }); i >= 0 && len(s.logs) == 0 {
-			s.logs = []logs.ID{{Topic: name, Partition: topic.Partitions[i].Number}} // any daemon may lead it
+			s.logs = []registry.TopicPartition{{Topic: name, Number: topic.Partitions[i].Number}} // any daemon may lead it
 		}
 		if len(s.logs) > 0 && topic.Partitions[0].Leader != p.brokerID {
 			s.delay = adoptionTurn
@@ -249,10 +249,10 @@ func (p *planner) planDeletion(name string, s api.Snapshot) scheduleDeletion {
 }
 
 // ledBy returns the partitions of a topic that a broker leads on its disk.
-func ledBy(topic api.Topic, broker int32) (ids []logs.ID) {
+func ledBy(topic api.Topic, broker int32) (ids []registry.TopicPartition) {
 	for _, p := range topic.Partitions {
 		if p.Leader == broker && !p.InEtcd {
-			ids = append(ids, logs.ID{Topic: topic.Name, Partition: p.Number})
+			ids = append(ids, registry.TopicPartition{Topic: topic.Name, Number: p.Number})
 		}
 	}
 	return ids

@@ -108,8 +108,8 @@ func TestLogsFollowRandomChanges(t *testing.T) {
 		topic, _ := nd.state.Snapshot().Topics.Get("t")
 		for number := range int32(most) {
 			info, _ := topic.Partition(number)
-			e := nd.logs.Get(logs.ID{Topic: "t", Partition: number})
-			if (e != nil) != (info.Leader == 9) || e != nil && (e.Log == nil || e.Log.LeaderEpoch() != info.LeaderEpoch || nd.logs.StoredTopicID(e.ID) != id) {
+			e := nd.logs.Get(registry.TopicPartition{Topic: "t", Number: number})
+			if (e != nil) != (info.Leader == 9) || e != nil && (e.Log == nil || e.Log.LeaderEpoch() != info.LeaderEpoch || nd.logs.StoredTopicID(e.TopicPartition) != id) {
 				t.Fatalf("seed %d, round %d: partition %d is %+v, its log %+v", seed, round, number, info, e)
 			}
 		}

@@ -235,12 +235,12 @@ func (r *Reconciler) openLogs(name string, except []logs.Entry) map[int32]partit
 	topic, _ := r.state.Snapshot().Topics.Get(name)
 	for _, id := range ledBy(topic, r.state.brokerID) {
 		if e := r.logs.Get(id); e != nil && e.Log != nil {
-			open[id.Partition] = e.Log
+			open[id.Number] = e.Log
 		}
 	}
 	for _, e := range except {
 		if e.Topic == name {
-			delete(open, e.Partition)
+			delete(open, e.Number)
 		}
 	}
 	return open

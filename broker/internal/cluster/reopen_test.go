@@ -55,7 +55,7 @@ func TestAPartitionOpenedForItsSettingsKnowsWhatItRefused(t *testing.T) {
 		}
 		put("/config/topics/orders", later)
 		put("/brokers/topics/orders", topic)
-		log := nd.logs.Get(logs.ID{Topic: "orders"}).Log
+		log := nd.logs.Get(registry.TopicPartition{Topic: "orders"}).Log
 		if _, err := log.Append(oneRecord()); err != nil {
 			t.Fatal(err)
 		}

@@ -71,7 +71,7 @@ func (s *State) HasPeers() bool {
 func (s *State) Partition(topic string, number int32) (partition.Partition, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	if e := s.logs.Get(logs.ID{Topic: topic, Partition: number}); e != nil && !e.Pending() {
+	if e := s.logs.Get(registry.TopicPartition{Topic: topic, Number: number}); e != nil && !e.Pending() {
 		if e.Err != nil {
 			return nil, e.Err
 		}
@@ -126,7 +126,7 @@ func (s *State) AwaitTopics(ctx context.Context, seen uint64) error {
 // AwaitTopic waits until clients see a topic with at least so many partitions, and this
 // node has tried to open those that it leads.
 func (s *State) AwaitTopic(ctx context.Context, name string, id uuid.UUID, partitions int32) error {
-	pending := func(id logs.ID) bool { e := s.logs.Get(id); return e == nil || e.Pending() }
+	pending := func(id registry.TopicPartition) bool { e := s.logs.Get(id); return e == nil || e.Pending() }
 	return s.await(ctx, func() bool {
 		topic, _ := s.snapshot.Load().Topics.Get(name)
 		return topic.ID == id && len(topic.Partitions) >= int(partitions) && !slices.ContainsFunc(ledBy(topic, s.brokerID), pending)

@@ -7,7 +7,6 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
 	"github.com/muster-io/muster/internal/group/cutover"
-	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -64,7 +63,7 @@ func (f *facts) discountOptionalHold() {
 
 // A row holds what the copier knows about one partition of a group: the offsets in the registry and in Kafka, and the log's start and end.
 type row struct {
-	client.Partition
+	registry.TopicPartition
 	key     registry.KV   // the partition's offset key; zero if the registry has none
 	here    int64         // the offset in the registry, or the constant none
 	epoch   offsets.Epoch // of here
@@ -120,7 +119,7 @@ type sighting struct {
 	at            time.Time
 	held, members bool
 	startedAt     time.Time // when members ended the group's last rest; zero if the rest ended long ago, or if a loss at that start is on record
-	rows          map[client.Partition]sighted
+	rows          map[registry.TopicPartition]sighted
 }
 
 type sighted struct {
@@ -139,10 +138,10 @@ func (f facts) sightingOf(rows []row) *sighting {
 		held:      f.Held,
 		startedAt: f.startedAt(),
 		members:   f.members,
-		rows:      make(map[client.Partition]sighted, len(rows)),
+		rows:      make(map[registry.TopicPartition]sighted, len(rows)),
 	}
 	for _, r := range rows {
-		s.rows[r.Partition] = sighted{
+		s.rows[r.TopicPartition] = sighted{
 			here:         r.here,
 			there:        r.there(),
 			lasting:      r.lasts(),
@@ -157,10 +156,10 @@ func (f facts) sightingOf(rows []row) *sighting {
 // addClaims sets the field owned from the revisions at which members at Muster have claimed partitions. Rescue may have lowered
 // an offset key after f was read, which atClaim shows. A member that has claimed the partition after that has
 // started at Kafka's offset, so its claim does not count.
-func (f *facts) addClaims(claims map[client.Partition]int64, atClaim map[client.Partition]registry.KV) {
+func (f *facts) addClaims(claims map[registry.TopicPartition]int64, atClaim map[registry.TopicPartition]registry.KV) {
 	for i, r := range f.rows {
-		claimed := claims[r.Partition]
-		offset, err := registry.ParseOffset(atClaim[r.Partition])
+		claimed := claims[r.TopicPartition]
+		offset, err := registry.ParseOffset(atClaim[r.TopicPartition])
 		loweredFirst := claimed > f.revision && err == nil && offset <= r.there()
 		f.rows[i].owned = claimed != 0 && !loweredFirst
 	}
@@ -170,7 +169,7 @@ func (f *facts) addClaims(claims map[client.Partition]int64, atClaim map[client.
 // is false if this daemon does not remember the partition from that comparison.
 func (f facts) lastSeen(r row) (last sighted, seen bool) {
 	if f.last != nil {
-		last, seen = f.last.rows[r.Partition]
+		last, seen = f.last.rows[r.TopicPartition]
 	}
 	return last, seen
 }

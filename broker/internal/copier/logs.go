@@ -13,7 +13,6 @@ import (
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -75,7 +74,7 @@ func (l *logs) read(ctx context.Context, topics []string, since time.Time) map[s
 	maps.DeleteFunc(l.topics, func(_ string, t topicLogs) bool { return asked.Sub(t.asked) > logsLimit })
 	for _, topic := range stale {
 		for number := range found[topic] {
-			p := client.Partition{Topic: topic, Number: int32(number)}
+			p := registry.TopicPartition{Topic: topic, Number: int32(number)}
 			start, hasStart := starts[p]
 			if end, hasEnd := ends[p]; hasStart && hasEnd {
 				found[topic][number] = bounds{start, end}

@@ -23,7 +23,6 @@ import (
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets"
-	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -63,7 +62,7 @@ func (c *Copier) readKeys(ctx context.Context, list []*facts) error {
 			g := keys.Parse(root, f.name, slices.Concat(f.keys, res.Items[opsEach*i+2].KVs))
 			readers := keys.FindUnregistered(root, g, res.Items[opsEach*i+1].KVs, f.now)
 			for _, k := range slices.Concat(g.Offsets, g.Empty) {
-				r := row{Partition: client.Partition{Topic: k.Partition.Topic, Number: k.Partition.Number}, key: k.KV, here: none}
+				r := row{TopicPartition: k.Partition.TopicPartition(), key: k.KV, here: none}
 				if offset, err := registry.ParseOffset(k.KV); err == nil {
 					r.here = min(offset, *cmp.Or(readers.Position(k.Partition), &offset))
 				}
@@ -119,20 +118,20 @@ func (c *Copier) addRows(ctx context.Context, list []*facts, since time.Time) {
 	}
 	logs := c.logs.read(ctx, slices.Concat(topics...), since)
 	for i, f := range list {
-		stored, inKafka := map[client.Partition]row{}, map[client.Partition]*holds.Offset{}
+		stored, inKafka := map[registry.TopicPartition]row{}, map[registry.TopicPartition]*holds.Offset{}
 		for _, r := range f.rows {
-			stored[r.Partition] = r
+			stored[r.TopicPartition] = r
 		}
 		for j, o := range f.Offsets {
-			inKafka[client.Partition(o.Partition)] = &f.Offsets[j]
+			inKafka[o.TopicPartition] = &f.Offsets[j]
 		}
 		f.rows = nil
 		for _, topic := range topics[i] {
 			for number, log := range logs[topic] {
-				p := client.Partition{Topic: topic, Number: int32(number)}
+				p := registry.TopicPartition{Topic: topic, Number: int32(number)}
 				r, exists := stored[p]
 				if !exists {
-					r = row{Partition: p, here: none}
+					r = row{TopicPartition: p, here: none}
 				}
 				r.inKafka, r.log = inKafka[p], log
 				f.rows = append(f.rows, r)
@@ -229,7 +228,7 @@ func (c *Copier) readOwners(ctx context.Context, f *facts) error {
 	if err != nil {
 		return fmt.Errorf("read the owners of group %s: %w", safetext.Name(f.name), err)
 	}
-	claims := map[client.Partition]int64{}
+	claims := map[registry.TopicPartition]int64{}
 	var later []int64
 	for _, kv := range kvs {
 		claims[c.partitionOf(kv)] = kv.CreateRevision
@@ -237,7 +236,7 @@ func (c *Copier) readOwners(ctx context.Context, f *facts) error {
 			later = append(later, kv.CreateRevision)
 		}
 	}
-	atClaim := map[client.Partition]registry.KV{}
+	atClaim := map[registry.TopicPartition]registry.KV{}
 	if len(later) > 0 { // one read serves all of these claims, because Rescue lowers all keys before it returns
 		if kvs, _, err = registry.List(ctx, c.opts.Store, group.Offsets(), slices.Min(later)); err != nil {
 			return fmt.Errorf("read the offsets of group %s: %w", safetext.Name(f.name), err)
@@ -251,9 +250,9 @@ func (c *Copier) readOwners(ctx context.Context, f *facts) error {
 }
 
 // partitionOf returns the partition of an owner key or an offset key.
-func (c *Copier) partitionOf(kv registry.KV) client.Partition {
+func (c *Copier) partitionOf(kv registry.KV) registry.TopicPartition {
 	p := c.opts.Root.Locate(kv.Key).Partition
-	return client.Partition{Topic: p.Topic, Number: p.Number}
+	return p.TopicPartition()
 }
 
 // A scope says whether the copier makes all pending writes for a group now, or only if some of them are urgent.
@@ -366,9 +365,9 @@ func (t *term) write(ctx context.Context, group string, p plan) error {
 	ctx, cancel := context.WithTimeout(ctx, writeLimit)
 	defer cancel()
 	failure := t.commitOffsets(ctx, group, p.commits)
-	deletes := make([]groupapi.Partition, len(p.deletes))
+	deletes := make([]registry.TopicPartition, len(p.deletes))
 	for i, partition := range p.deletes {
-		deletes[i] = groupapi.Partition(partition)
+		deletes[i] = partition
 	}
 	return cmp.Or(failure, t.tool.DeleteOffsets(ctx, group, deletes))
 }
@@ -491,7 +490,7 @@ func (t *term) recommit(ctx context.Context, name string, lasting bool) error {
 	all, c := slices.Clone(f.Offsets), f.before
 	for _, r := range f.rows {
 		if r.inKafka == nil && r.here != none && (f.phase != registry.StorageRegistry || f.served) {
-			all = append(all, holds.Offset{Partition: holds.Partition(r.Partition), Offset: r.here, Epoch: r.epoch.Number(), Copy: f.phase == registry.StorageRegistry})
+			all = append(all, holds.Offset{TopicPartition: r.TopicPartition, Offset: r.here, Epoch: r.epoch.Number(), Copy: f.phase == registry.StorageRegistry})
 		}
 	}
 	for i := range all {
@@ -528,17 +527,17 @@ func (t *term) recommit(ctx context.Context, name string, lasting bool) error {
 // restoreSaved repairs a failed "muster cutover recommit". It commits to Kafka each offset from the
 // backup in the registry that Kafka lacks.
 func (t *term) restoreSaved(ctx context.Context, f *facts) error {
-	present := map[holds.Partition]bool{}
+	present := map[registry.TopicPartition]bool{}
 	for _, o := range f.Offsets {
-		present[o.Partition] = true
+		present[o.TopicPartition] = true
 	}
 	var lacking []holds.Offset
 	for _, o := range f.before.Saved {
-		p, topic := holds.Partition{Topic: o.Topic, Number: o.Partition}, t.opts.Kafka.Routes().Topics[o.Topic]
+		p, topic := registry.TopicPartition{Topic: o.Topic, Number: o.Partition}, t.opts.Kafka.Routes().Topics[o.Topic]
 		if present[p] || topic == nil {
 			continue
 		}
-		restored := holds.Offset{Partition: p, Offset: o.Offset, Epoch: -1, Metadata: o.Metadata, Lasting: true}
+		restored := holds.Offset{TopicPartition: p, Offset: o.Offset, Epoch: -1, Metadata: o.Metadata, Lasting: true}
 		if o.TopicID != uuid.Nil && o.TopicID == topic.ID {
 			restored.Epoch = o.Epoch
 		}

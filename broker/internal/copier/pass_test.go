@@ -7,7 +7,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
-	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -40,7 +39,7 @@ func TestClaimCountsUnlessItsKeyWasLoweredFirst(t *testing.T) {
 		write(set(13))
 		write(c.before...)
 		f := &facts{name: "shop", revision: store.Revision()}
-		f.rows = []row{{Partition: client.Partition{Topic: p.Topic}, here: 13, inKafka: &holds.Offset{Offset: 5}}}
+		f.rows = []row{{TopicPartition: registry.TopicPartition{Topic: p.Topic}, here: 13, inKafka: &holds.Offset{Offset: 5}}}
 		write(c.after...)
 		copier := &Copier{opts: Options{Store: store}}
 		if err := copier.readOwners(t.Context(), f); err != nil || f.rows[0].owned != c.owned {
@@ -52,7 +51,7 @@ func TestClaimCountsUnlessItsKeyWasLoweredFirst(t *testing.T) {
 func TestAdoptedOffsetBringsItsEpoch(t *testing.T) {
 	store, id := memory.New(), uuid.UUID{1}
 	copier := &Copier{opts: Options{Store: store, Logger: slog.New(slog.DiscardHandler)}}
-	r := row{Partition: client.Partition{Topic: "orders"}, here: none, inKafka: &holds.Offset{Offset: 5, Epoch: 2, TopicID: id}}
+	r := row{TopicPartition: registry.TopicPartition{Topic: "orders"}, here: none, inKafka: &holds.Offset{Offset: 5, Epoch: 2, TopicID: id}}
 	if err := copier.adoptOffsets(t.Context(), "shop", becauseLost, r); err != nil {
 		t.Fatal(err)
 	}

@@ -6,16 +6,15 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
 	"github.com/muster-io/muster/internal/group/cutover"
-	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/registry"
 )
 
 // A plan lists the offsets that the copier will write or delete for one group, and has the state that the copier stores afterwards.
 type plan struct {
 	commits []holds.Offset
-	deletes []client.Partition // the partitions whose copies are deleted
-	rescues []row              // the partitions whose offset keys get Kafka's offset, because the registry's is lost or has left the log
-	lowered []row              // the partitions whose offset keys get Kafka's offset, because the group was rewound at Kafka
+	deletes []registry.TopicPartition // the partitions whose copies are deleted
+	rescues []row                     // the partitions whose offset keys get Kafka's offset, because the registry's is lost or has left the log
+	lowered []row                     // the partitions whose offset keys get Kafka's offset, because the group was rewound at Kafka
 	// renewals are commits that replace plain-text marks with marks in Base64, on the offsets in Kafka that the other writes do not touch.
 	renewals []holds.Offset
 	after    cutover.Copies
@@ -129,11 +128,11 @@ func (f facts) bringsOffsets() bool {
 // commitOf returns the offset to commit to Kafka in order to make the change w in this partition.
 func (r row) commitOf(w write) holds.Offset {
 	o := holds.Offset{
-		Partition: holds.Partition(r.Partition),
-		Offset:    r.here,
-		Epoch:     r.epoch.Number(),
-		Lasting:   true,
-		Expected:  r.there(),
+		TopicPartition: r.TopicPartition,
+		Offset:         r.here,
+		Epoch:          r.epoch.Number(),
+		Lasting:        true,
+		Expected:       r.there(),
 	}
 	switch w {
 	case copyKey:
@@ -172,7 +171,7 @@ func (f facts) decide(c cutover.Copies) plan {
 			r.here = r.there()
 		case deleteCopy:
 			urgent = true
-			p.deletes = append(p.deletes, r.Partition)
+			p.deletes = append(p.deletes, r.TopicPartition)
 			r.inKafka = nil
 		case copyKey, commitKey, makeLasting:
 			o := r.commitOf(w)
@@ -280,7 +279,7 @@ func (f facts) withdrawals() (list []holds.Offset) {
 		if !o.Copy || f.Taken || f.before.AtKafka {
 			return nil
 		}
-		list = append(list, holds.Offset{Partition: o.Partition, Offset: none, Epoch: -1})
+		list = append(list, holds.Offset{TopicPartition: o.TopicPartition, Offset: none, Epoch: -1})
 	}
 	return list
 }

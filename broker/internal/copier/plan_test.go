@@ -10,7 +10,6 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
 	"github.com/muster-io/muster/internal/group/cutover"
-	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -20,7 +19,7 @@ type fact func(*facts)
 
 type given []fact
 
-var partition = client.Partition{Topic: "t"}
+var partition = registry.TopicPartition{Topic: "t"}
 
 // The revisions of a group's life in the registry.
 const revKey, revTake, revLater, revNow = 3, 5, 7, 9
@@ -36,10 +35,10 @@ func (g given) facts() facts {
 		phase:    registry.StorageRegistry,
 		idOf:     func(string) string { return "id" },
 		rows: []row{{
-			Partition: partition,
-			key:       registry.KV{CreateRevision: revKey, ModRevision: revKey},
-			here:      50,
-			log:       bounds{10, 100},
+			TopicPartition: partition,
+			key:            registry.KV{CreateRevision: revKey, ModRevision: revKey},
+			here:           50,
+			log:            bounds{10, 100},
 		}},
 	}
 	for _, change := range g {
@@ -89,7 +88,7 @@ func unserved(f *facts)     { f.unserved = true }
 // Facts of Kafka.
 
 func inKafka(o holds.Offset) fact {
-	o.Partition = holds.Partition(partition)
+	o.TopicPartition = partition
 	return func(f *facts) { f.rows[0].inKafka = new(o) }
 }
 
@@ -321,8 +320,8 @@ func TestWrites(t *testing.T) {
 func TestRenewalsOfPlainMarks(t *testing.T) {
 	plain := func(f *facts) { f.rows[0].inKafka.PlainMark = true }
 	busyNeighbour := func(f *facts) {
-		p := client.Partition{Topic: "t", Number: 1}
-		f.rows = append(f.rows, row{Partition: p, here: none, inKafka: &holds.Offset{Offset: 20}})
+		p := registry.TopicPartition{Topic: "t", Number: 1}
+		f.rows = append(f.rows, row{TopicPartition: p, here: none, inKafka: &holds.Offset{Offset: 20}})
 		f.last.rows[p] = sighted{here: none, there: 19}
 	}
 	const ofCopy, ofLasting = "copy 50 over -1", "commit 50 over 50 bAAAbXVzdGVyOjUw"
@@ -628,7 +627,7 @@ func TestWithdrawals(t *testing.T) {
 		given given
 		want  []holds.Offset
 	}{
-		{"a copy is withdrawn", given{copied}, []holds.Offset{{Partition: holds.Partition(partition), Offset: none, Epoch: -1}}},
+		{"a copy is withdrawn", given{copied}, []holds.Offset{{TopicPartition: partition, Offset: none, Epoch: -1}}},
 		{"Kafka has nothing", given{inspected}, nil},
 		{"a client has committed to another partition", given{copied, clientsOffset}, nil},
 		{"Kafka's clients have the group", given{copied, taken}, nil},

@@ -9,7 +9,6 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/upstream"
 	"github.com/muster-io/muster/internal/group/cutover"
-	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -33,7 +32,7 @@ func TestAGroupBeyondTheLimitsIsMarked(t *testing.T) {
 	moreTopics := func(n int) fact {
 		return func(f *facts) {
 			for _, topic := range numbered(n) {
-				f.rows = append(f.rows, row{Partition: client.Partition{Topic: topic}, here: none})
+				f.rows = append(f.rows, row{TopicPartition: registry.TopicPartition{Topic: topic}, here: none})
 			}
 		}
 	}

@@ -14,7 +14,6 @@ import (
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/oldzk/extra"
-	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -151,9 +150,9 @@ func (t *turn) storeOffsets(list []oldOffset, c choice, conds ...registry.Cond) 
 	if err != nil {
 		return 0, nil, err
 	}
-	serialized := make(map[groupapi.Partition]bool, len(list))
+	serialized := make(map[registry.TopicPartition]bool, len(list))
 	for _, o := range list {
-		serialized[groupapi.Partition{Topic: o.partition.Topic, Number: o.partition.Number}] = o.serialized
+		serialized[o.partition.TopicPartition()] = o.serialized
 	}
 	premature := func(key string) bool { return t.record.Joined != 0 && stored[key].CreateRevision > t.record.Joined }
 	list = slices.DeleteFunc(list, func(o oldOffset) bool {

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/storage"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/retrylog"
+	"github.com/muster-io/muster/registry"
 )
 
 // cleanSettings are the compaction settings of a topic.
@@ -94,7 +95,7 @@ type cleanerState struct {
 
 // dirtyLog is a log that needs compaction.
 type dirtyLog struct {
-	id       ID
+	id       registry.TopicPartition
 	log      *partition.Local
 	settings cleanSettings
 	ratio    float64
@@ -129,10 +130,10 @@ func (c *cleaner) dirtyLogs(now time.Time) []dirtyLog {
 		known[l.Log] = true
 		if state := c.state[l.Log]; now.Before(state.until) {
 			// An attempt may read the whole log, so the pauses outlast retrylog.Gap. The failure stands meanwhile.
-			c.logs.noteUpkeep(compacting, l.ID, state.lastError)
+			c.logs.noteUpkeep(compacting, l.TopicPartition, state.lastError)
 			continue
 		}
-		j := dirtyLog{id: l.ID, log: l.Log, settings: l.Settings.cleaning}
+		j := dirtyLog{id: l.TopicPartition, log: l.Log, settings: l.Settings.cleaning}
 		dirt, err := j.log.Dirt()
 		if err == nil && j.settings.wantsRoll(dirt, now) {
 			if err = j.log.Roll(); err == nil {
@@ -147,7 +148,7 @@ func (c *cleaner) dirtyLogs(now time.Time) []dirtyLog {
 			j.ratio = dirtyRatio(dirt)
 			list = append(list, j)
 		} else {
-			c.logs.opts.Failures.Forget(retrylog.Partition(compacting, l.Topic, l.Partition))
+			c.logs.opts.Failures.Forget(retrylog.Partition(compacting, l.Topic, l.Number))
 		}
 	}
 	maps.DeleteFunc(c.state, func(p *partition.Local, _ cleanerState) bool { return !known[p] })
@@ -178,7 +179,7 @@ func (c *cleaner) compact(ctx context.Context, j dirtyLog) {
 	if done.Keyless > 0 || done.Undecodable > undecodable {
 		level = slog.LevelWarn
 	}
-	c.logs.opts.Logger.Log(ctx, level, "log compacted", "topic", j.id.Topic, "partition", j.id.Partition, "bytes_before", done.BytesBefore,
+	c.logs.opts.Logger.Log(ctx, level, "log compacted", "topic", j.id.Topic, "partition", j.id.Number, "bytes_before", done.BytesBefore,
 		"bytes_after", done.BytesAfter, "clean_offset", done.Clean, "without_key", done.Keyless, "undecodable", done.Undecodable, "took", took)
 }
 

@@ -32,7 +32,7 @@ const (
 
 // Removal takes a partition off this node, in two steps: Withdraw, then Retire.
 type Removal struct {
-	ID
+	registry.TopicPartition
 	Log    *partition.Local // nil if it is not open
 	Reason Reason
 }
@@ -42,14 +42,14 @@ func (m *Manager) Withdraw(list []Removal) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, r := range list {
-		if m.entries[r.ID] != nil {
+		if m.entries[r.TopicPartition] != nil {
 			m.known.add(r.Topic, -1)
 		}
-		m.noteClosed(m.entries[r.ID], nil)
-		delete(m.entries, r.ID)
-		m.retiring[r.ID] = true
-		delete(m.queued, r.ID)
-		delete(m.retries, r.ID)
+		m.noteClosed(m.entries[r.TopicPartition], nil)
+		delete(m.entries, r.TopicPartition)
+		m.retiring[r.TopicPartition] = true
+		delete(m.queued, r.TopicPartition)
+		delete(m.retries, r.TopicPartition)
 	}
 }
 
@@ -66,7 +66,7 @@ func (m *Manager) Retire(list []Removal) {
 		}
 		reported := r.Log.Trouble() != nil
 		if err := r.Log.Retire(code, r.Reason == Deleted); err != nil && !reported {
-			m.logger(r.ID).Error("partition was not closed cleanly", "error", err)
+			m.logger(r.TopicPartition).Error("partition was not closed cleanly", "error", err)
 		}
 	})
 	for _, r := range list {
@@ -78,10 +78,10 @@ func (m *Manager) Retire(list []Removal) {
 		}
 		m.opts.Pulse.Beat()
 		if r.Reason == Deleted { // a later topic of that name begins a new log
-			delete(m.expected, r.ID)
+			delete(m.expected, r.TopicPartition)
 		}
-		if err := m.dirs.setAside(r.Topic, r.Partition, r.Reason); err != nil {
-			m.logger(r.ID).Error("log of a deleted topic cannot be moved aside", "error", err)
+		if err := m.dirs.setAside(r.Topic, r.Number, r.Reason); err != nil {
+			m.logger(r.TopicPartition).Error("log of a deleted topic cannot be moved aside", "error", err)
 		}
 	}
 	m.mu.Lock()
@@ -111,7 +111,7 @@ func (m *Manager) Close() error {
 		if e := all[i]; e.Log != nil {
 			// Without room for its indexes a log is still durable; the next start rebuilds them.
 			if err := e.Log.Close(); err != nil && (!m.diskFull(err) || errors.As(err, new(*storage.FailedError))) {
-				errs[i] = fmt.Errorf("close %s: %w", safetext.Partition(e.Topic, e.Partition), err)
+				errs[i] = fmt.Errorf("close %s: %w", safetext.Partition(e.Topic, e.Number), err)
 			}
 		}
 	})

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/registry"
 )
 
 // A log that may have lost records begins a new leader epoch by itself, so it does not
@@ -11,7 +12,7 @@ import (
 
 // Expect notes that the logs existed before the daemon started: if one is missing, its
 // records are lost.
-func (m *Manager) Expect(ids []ID) {
+func (m *Manager) Expect(ids []registry.TopicPartition) {
 	for _, id := range ids {
 		m.expected[id] = true
 	}
@@ -22,7 +23,7 @@ func (e *Entry) ahead() bool { return e.Log != nil && e.Log.LeaderEpoch() > e.Ep
 
 // noteOpened is called for each log that has been opened.
 func (m *Manager) noteOpened(e *Entry) {
-	delete(m.expected, e.ID)
+	delete(m.expected, e.TopicPartition)
 	if e.ahead() {
 		pause.Signal(m.newEpoch)
 	}

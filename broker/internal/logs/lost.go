@@ -30,7 +30,7 @@ func (e *Entry) isLost() bool { return errors.Is(e.Err, storage.ErrMissing) }
 
 // A Replacement allows a new log in the place of a lost one.
 type Replacement struct {
-	ID
+	registry.TopicPartition
 	TopicID     uuid.UUID
 	FirstOffset int64 // see storage.Options
 }
@@ -39,7 +39,7 @@ type Replacement struct {
 func (m *Manager) replacement(e *Entry) Replacement {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	if r := m.marked[e.ID]; r.TopicID == e.TopicID {
+	if r := m.marked[e.TopicPartition]; r.TopicID == e.TopicID {
 		return r
 	}
 	return Replacement{}
@@ -50,7 +50,7 @@ func (m *Manager) replacement(e *Entry) Replacement {
 // is no exception, since the restore that brings the topic back also brings back its groups' offsets.
 func (m *Manager) mustExist(e *Entry) bool {
 	marked := m.replacement(e) != Replacement{}
-	return m.expected[e.ID] && !marked && !registry.IsInternal(e.Topic, e.TopicID)
+	return m.expected[e.TopicPartition] && !marked && !registry.IsInternal(e.Topic, e.TopicID)
 }
 
 // NewLoss receives a value when Lost has a new entry.
@@ -62,7 +62,7 @@ func (m *Manager) Lost() []*Entry {
 	all := m.allEntries()
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	return slices.DeleteFunc(all, func(e *Entry) bool { return !e.isLost() || m.marked[e.ID].TopicID == e.TopicID })
+	return slices.DeleteFunc(all, func(e *Entry) bool { return !e.isLost() || m.marked[e.TopicPartition].TopicID == e.TopicID })
 }
 
 // Marked lets new logs replace lost ones.
@@ -70,7 +70,7 @@ func (m *Manager) Marked(list []Replacement) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, r := range list {
-		m.marked[r.ID] = r
+		m.marked[r.TopicPartition] = r
 	}
 	m.replacedAt = time.Now()
 	pause.Signal(m.diskError)
@@ -90,7 +90,7 @@ func (m *Manager) Replaced(now time.Time) string {
 	var names []string
 	for id, r := range m.marked {
 		if e := m.entries[id]; r.FirstOffset > 0 && e != nil && e.TopicID == r.TopicID {
-			names = append(names, safetext.Partition(id.Topic, id.Partition))
+			names = append(names, safetext.Partition(id.Topic, id.Number))
 		}
 	}
 	slices.Sort(names)
@@ -103,7 +103,7 @@ func (m *Manager) HasMissing() bool {
 }
 
 // awaitsNewLog reports whether a lost log can be replaced now.
-func (m *Manager) awaitsNewLog(id ID) bool {
+func (m *Manager) awaitsNewLog(id registry.TopicPartition) bool {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	e := m.entries[id]
@@ -112,7 +112,7 @@ func (m *Manager) awaitsNewLog(id ID) bool {
 
 // A Found is a log that existed before the daemon started.
 type Found struct {
-	ID
+	registry.TopicPartition
 	TopicID uuid.UUID
 	End     int64 // when it was opened
 }
@@ -121,7 +121,7 @@ type Found struct {
 func (m *Manager) noteFound(e *Entry, end int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.found = append(m.found, Found{e.ID, e.TopicID, end})
+	m.found = append(m.found, Found{e.TopicPartition, e.TopicID, end})
 	pause.Signal(m.newFound)
 }
 
@@ -138,16 +138,16 @@ func (m *Manager) TakeFound() []Found {
 }
 
 // lossesFile names the topic's id, because a later topic may get the directory's name at any moment.
-func (m *Manager) lossesFile(id ID, topicID uuid.UUID) string {
-	return filepath.Join(m.dirs.partition(id.Topic, id.Partition), topicID.String()+".losses")
+func (m *Manager) lossesFile(id registry.TopicPartition, topicID uuid.UUID) string {
+	return filepath.Join(m.dirs.partition(id.Topic, id.Number), topicID.String()+".losses")
 }
 
 // SaveLosses keeps the record of a log's losses in its directory. It may be called from any goroutine.
-func (m *Manager) SaveLosses(id ID, topicID uuid.UUID, record []byte) error {
+func (m *Manager) SaveLosses(id registry.TopicPartition, topicID uuid.UUID, record []byte) error {
 	return atomicfile.WriteFile(m.lossesFile(id, topicID), record, 0o640)
 }
 
 // LoadLosses returns what SaveLosses has kept. It may be called from any goroutine.
-func (m *Manager) LoadLosses(id ID, topicID uuid.UUID) ([]byte, error) {
+func (m *Manager) LoadLosses(id registry.TopicPartition, topicID uuid.UUID) ([]byte, error) {
 	return os.ReadFile(m.lossesFile(id, topicID))
 }

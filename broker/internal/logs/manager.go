@@ -24,6 +24,7 @@ import (
 	"github.com/muster-io/muster/internal/base/monitor"
 	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/registry"
 )
 
 const (
@@ -59,12 +60,6 @@ type Options struct {
 	Failures *retrylog.Tracker
 }
 
-// ID names a partition.
-type ID struct {
-	Topic     string
-	Partition int32
-}
-
 // Spec says how a log is opened. Only Settings can change while it is open.
 type Spec struct {
 	TopicID  uuid.UUID
@@ -74,7 +69,7 @@ type Spec struct {
 
 // Entry is the state of a partition on this node: open, failed to open, or pending.
 type Entry struct {
-	ID
+	registry.TopicPartition
 	Spec
 	Log *partition.Local // set if it is open
 	Err error            // set if the last attempt to open it failed
@@ -99,7 +94,7 @@ func (e Entry) Failure() error {
 
 // Successor returns the pending entry that replaces e once e is closed.
 func (e Entry) Successor(spec Spec) Entry {
-	next := Entry{ID: e.ID, Spec: spec, backoff: e.backoff}
+	next := Entry{TopicPartition: e.TopicPartition, Spec: spec, backoff: e.backoff}
 	if spec.TopicID == e.TopicID {
 		next.previous = cmp.Or(e.Log, e.previous)
 	}
@@ -115,37 +110,37 @@ type Manager struct {
 	metrics *metrics
 
 	decoders storage.Decoders
-	expected map[ID]bool // see Expect
+	expected map[registry.TopicPartition]bool // see Expect
 	newEpoch chan struct{}
 	newLoss  chan struct{}
 	newFound chan struct{}
 
 	open        logCount
 	limitWarned time.Time
-	backlog     []ID // in order; those no longer in queued are skipped
-	queued      map[ID]bool
-	retries     map[ID]time.Time // logs that failed to open, with their next attempt
-	probes      map[ID]probe     // open logs whose disk refuses writes
+	backlog     []registry.TopicPartition // in order; those no longer in queued are skipped
+	queued      map[registry.TopicPartition]bool
+	retries     map[registry.TopicPartition]time.Time // logs that failed to open, with their next attempt
+	probes      map[registry.TopicPartition]probe     // open logs whose disk refuses writes
 
 	hasFailed  atomic.Bool // set at the first failure of any log, and never cleared
 	diskError  chan struct{}
-	mu         sync.RWMutex       // never held while calling a log
-	entries    map[ID]*Entry      // replaced, never modified
-	retiring   map[ID]bool        // between Withdraw and the end of Retire
-	known      logCount           // of entries
-	reported   []ID               // disk errors that have no probe yet
-	marked     map[ID]Replacement // of the lost logs that may be replaced
-	replacedAt time.Time          // when marked last grew
-	found      []Found            // until TakeFound
+	mu         sync.RWMutex                            // never held while calling a log
+	entries    map[registry.TopicPartition]*Entry      // replaced, never modified
+	retiring   map[registry.TopicPartition]bool        // between Withdraw and the end of Retire
+	known      logCount                                // of entries
+	reported   []registry.TopicPartition               // disk errors that have no probe yet
+	marked     map[registry.TopicPartition]Replacement // of the lost logs that may be replaced
+	replacedAt time.Time                               // when marked last grew
+	found      []Found                                 // until TakeFound
 }
 
 // New returns a Manager without logs. It does not touch the disk.
 func New(o Options) *Manager {
 	o.Failures = cmp.Or(o.Failures, retrylog.NewTracker(o.Logger))
 	m := &Manager{opts: o, dirs: newDirectories(o.DataDir, o.Logger, o.ClusterID, o.VerifyCluster), diskError: make(chan struct{}, 1),
-		queued: map[ID]bool{}, retries: map[ID]time.Time{}, probes: map[ID]probe{}, entries: map[ID]*Entry{}}
-	m.expected, m.retiring, m.newEpoch = map[ID]bool{}, map[ID]bool{}, make(chan struct{}, 1)
-	m.marked, m.newLoss = map[ID]Replacement{}, make(chan struct{}, 1)
+		queued: map[registry.TopicPartition]bool{}, retries: map[registry.TopicPartition]time.Time{}, probes: map[registry.TopicPartition]probe{}, entries: map[registry.TopicPartition]*Entry{}}
+	m.expected, m.retiring, m.newEpoch = map[registry.TopicPartition]bool{}, map[registry.TopicPartition]bool{}, make(chan struct{}, 1)
+	m.marked, m.newLoss = map[registry.TopicPartition]Replacement{}, make(chan struct{}, 1)
 	m.newFound = make(chan struct{}, 1)
 	m.metrics = newMetrics(o.Metrics, m.allEntries)
 	m.journal = &sharedJournal{opts: &m.opts, syncTimes: m.metrics.syncTimes}
@@ -166,7 +161,7 @@ func (m *Manager) Run(ctx context.Context) {
 }
 
 // Get returns the entry of a partition, or nil. The caller must not modify it.
-func (m *Manager) Get(id ID) *Entry {
+func (m *Manager) Get(id registry.TopicPartition) *Entry {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.entries[id]
@@ -175,14 +170,14 @@ func (m *Manager) Get(id ID) *Entry {
 func (m *Manager) put(e Entry) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.entries[e.ID] == nil {
+	if m.entries[e.TopicPartition] == nil {
 		m.known.add(e.Topic, 1)
 	}
 	if e.Err != nil {
 		m.hasFailed.Store(true)
 	}
-	m.noteClosed(m.entries[e.ID], &e)
-	m.entries[e.ID] = &e
+	m.noteClosed(m.entries[e.TopicPartition], &e)
+	m.entries[e.TopicPartition] = &e
 }
 
 // noteClosed passes on the change from one entry of a partition to the next. Either may be nil.
@@ -191,9 +186,9 @@ func (m *Manager) noteClosed(before, now *Entry) {
 	switch {
 	case m.opts.SetClosed == nil:
 	case isClosed && !wasClosed:
-		m.opts.SetClosed(now.TopicID, now.Partition, true)
+		m.opts.SetClosed(now.TopicID, now.Number, true)
 	case wasClosed && !isClosed:
-		m.opts.SetClosed(before.TopicID, before.Partition, false)
+		m.opts.SetClosed(before.TopicID, before.Number, false)
 	}
 }
 
@@ -218,9 +213,9 @@ func (m *Manager) Failures() string {
 		return ""
 	}
 	e := slices.MinFunc(failed, func(a, b *Entry) int {
-		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Number, b.Number))
 	})
-	return fmt.Sprintf("%s: %v", safetext.More(fmt.Sprint(e.Topic, "/", e.Partition), len(failed)-1), e.Failure())
+	return fmt.Sprintf("%s: %v", safetext.More(fmt.Sprint(e.Topic, "/", e.Number), len(failed)-1), e.Failure())
 }
 
 // Usage returns the sizes of the open logs and of their file system.
@@ -236,7 +231,7 @@ func (m *Manager) Usage() api.LogDir {
 	}
 	for _, e := range m.allEntries() {
 		if e.Log != nil && e.Log.Failure() == nil { // Kafka omits offline replicas too
-			dir.Logs = append(dir.Logs, api.PartitionLog{Topic: e.Topic, Partition: e.Partition, Bytes: e.Log.Size()})
+			dir.Logs = append(dir.Logs, api.PartitionLog{Topic: e.Topic, Partition: e.Number, Bytes: e.Log.Size()})
 		}
 	}
 	slices.SortFunc(dir.Logs, func(a, b api.PartitionLog) int {
@@ -246,7 +241,9 @@ func (m *Manager) Usage() api.LogDir {
 }
 
 // StoredTopicID returns the topic id in a partition's directory, or "" if there is none.
-func (m *Manager) StoredTopicID(id ID) string { return m.dirs.topicID(id.Topic, id.Partition) }
+func (m *Manager) StoredTopicID(id registry.TopicPartition) string {
+	return m.dirs.topicID(id.Topic, id.Number)
+}
 
 // Reconfigure applies the entries' settings to their open logs. It returns the entries
 // for which that failed, to be passed to Reopen.
@@ -255,7 +252,7 @@ func (m *Manager) Reconfigure(list []Entry) (failed []Entry) {
 	m.parallel(len(list), func(i int) { errs[i] = list[i].Log.Change(list[i].Settings.forPartition()) })
 	for i, e := range list {
 		if errs[i] != nil {
-			m.logger(e.ID).Warn("partition is reopened to apply its settings", "error", errs[i])
+			m.logger(e.TopicPartition).Warn("partition is reopened to apply its settings", "error", errs[i])
 			failed = append(failed, e)
 			continue
 		}
@@ -264,13 +261,13 @@ func (m *Manager) Reconfigure(list []Entry) (failed []Entry) {
 	return failed
 }
 
-func (m *Manager) logger(id ID) *slog.Logger {
-	return m.opts.Logger.With("topic", id.Topic, "partition", id.Partition)
+func (m *Manager) logger(id registry.TopicPartition) *slog.Logger {
+	return m.opts.Logger.With("topic", id.Topic, "partition", id.Number)
 }
 
 // noteUpkeep notes an attempt to compact or trim a log. A full disk is a problem of its own.
-func (m *Manager) noteUpkeep(work string, id ID, err error) {
-	if subject := retrylog.Partition(work, id.Topic, id.Partition); m.diskFull(err) {
+func (m *Manager) noteUpkeep(work string, id registry.TopicPartition, err error) {
+	if subject := retrylog.Partition(work, id.Topic, id.Number); m.diskFull(err) {
 		m.opts.Failures.Forget(subject)
 	} else {
 		m.opts.Failures.Note(subject, err, time.Now())

@@ -78,7 +78,7 @@ func (m *metrics) Collect(to chan<- prometheus.Metric) {
 		default:
 			open++
 		}
-		number := strconv.Itoa(int(e.Partition))
+		number := strconv.Itoa(int(e.Number))
 		gauge(m.start, e.Log.Start(), e.Topic, number)
 		gauge(m.end, e.Log.End(), e.Topic, number)
 		gauge(m.size, e.Log.Size(), e.Topic, number)

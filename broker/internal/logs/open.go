@@ -32,8 +32,8 @@ func nextBackoff(last time.Duration) time.Duration {
 func (m *Manager) Enqueue(list ...Entry) {
 	for _, e := range list {
 		m.put(e)
-		m.queued[e.ID] = true
-		m.backlog = append(m.backlog, e.ID)
+		m.queued[e.TopicPartition] = true
+		m.backlog = append(m.backlog, e.TopicPartition)
 	}
 }
 
@@ -79,7 +79,7 @@ func (m *Manager) openAll(list []Entry) {
 	})
 	for _, e := range list {
 		if e.Err != nil {
-			m.retries[e.ID] = time.Now().Add(e.backoff)
+			m.retries[e.TopicPartition] = time.Now().Add(e.backoff)
 			if e.isLost() {
 				pause.Signal(m.newLoss)
 			}
@@ -95,7 +95,7 @@ func (m *Manager) diskFull(err error) bool { return m.opts.Disk.Full() && disksp
 
 // openAndReport opens one log and logs the outcome. Its error carries a Kafka error code.
 func (m *Manager) openAndReport(e *Entry) (*partition.Local, error) {
-	log := m.logger(e.ID)
+	log := m.logger(e.TopicPartition)
 	if err := registry.ValidateTopicName(e.Topic); err != nil {
 		log.Error("partition cannot be opened", "error", err)
 		return nil, fmt.Errorf("%w: %w", kerr.InvalidTopicException, err)
@@ -103,7 +103,7 @@ func (m *Manager) openAndReport(e *Entry) (*partition.Local, error) {
 	p, recovery, err := m.openLog(e, log)
 	if wrong, ok := errors.AsType[*storage.IdentityError](err); ok && wrong.Reason == "" {
 		// The topic was deleted and recreated while this daemon was not watching.
-		if err = m.dirs.setAside(e.Topic, e.Partition, Vanished); err == nil {
+		if err = m.dirs.setAside(e.Topic, e.Number, Vanished); err == nil {
 			p, recovery, err = m.openLog(e, log)
 		}
 	}
@@ -116,7 +116,7 @@ func (m *Manager) openAndReport(e *Entry) (*partition.Local, error) {
 		}
 		return nil, fmt.Errorf("%w: %w", kerr.KafkaStorageError, err)
 	}
-	m.dirs.markOwn(e.Topic, e.Partition)
+	m.dirs.markOwn(e.Topic, e.Number)
 	if m.mustExist(e) {
 		m.noteFound(e, p.End())
 	}
@@ -136,8 +136,8 @@ func (m *Manager) openAndReport(e *Entry) (*partition.Local, error) {
 }
 
 func (m *Manager) openLog(e *Entry, log *slog.Logger) (*partition.Local, storage.Recovery, error) {
-	id := e.ID
-	if err := m.dirs.restoreStray(id.Topic, id.Partition, e.TopicID); err != nil {
+	id := e.TopicPartition
+	if err := m.dirs.restoreStray(id.Topic, id.Number, e.TopicID); err != nil {
 		return nil, storage.Recovery{}, err
 	}
 	journal, err := m.journal.forTopic(id.Topic, e.TopicID)
@@ -146,8 +146,8 @@ func (m *Manager) openLog(e *Entry, log *slog.Logger) (*partition.Local, storage
 	}
 	var saidFull atomic.Bool
 	return partition.OpenLocal(partition.LocalOptions{
-		Dir:         m.dirs.partition(id.Topic, id.Partition),
-		Number:      id.Partition,
+		Dir:         m.dirs.partition(id.Topic, id.Number),
+		Number:      id.Number,
 		Journal:     journal,
 		TopicID:     storage.TopicID(e.TopicID),
 		LeaderEpoch: e.Epoch,

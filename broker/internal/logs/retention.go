@@ -112,7 +112,7 @@ func (r *retainer) deleteLoop(ctx context.Context) {
 			if errors.Is(err, storage.ErrClosed) {
 				continue
 			}
-			r.logs.noteUpkeep("deleting old records of", l.ID, err)
+			r.logs.noteUpkeep("deleting old records of", l.TopicPartition, err)
 			if err != nil {
 				r.backOff(l, before, err)
 			}
@@ -148,7 +148,7 @@ func (r *retainer) deleteExpired(l *Entry, now time.Time) (err error) {
 	done, err := log.RemoveSegments()
 	if done.Segments > 0 {
 		r.logs.metrics.deletedBytes.Add(float64(done.Bytes))
-		r.logs.opts.Logger.Debug("old segments deleted", "topic", l.Topic, "partition", l.Partition,
+		r.logs.opts.Logger.Debug("old segments deleted", "topic", l.Topic, "partition", l.Number,
 			"segments", done.Segments, "bytes", done.Bytes, "start_offset", log.Start())
 	}
 	return err
@@ -158,7 +158,7 @@ func (r *retainer) deleteExpired(l *Entry, now time.Time) (err error) {
 func (r *retainer) backOff(l *Entry, before retainerFailure, err error) {
 	message := err.Error()
 	if message != before.message {
-		r.logs.opts.Logger.Error("old records cannot be deleted, trying again", "topic", l.Topic, "partition", l.Partition, "error", err)
+		r.logs.opts.Logger.Error("old records cannot be deleted, trying again", "topic", l.Topic, "partition", l.Number, "error", err)
 	}
 	r.failures[l.Log] = retainerFailure{message: message, until: time.Now().Add(minCleanRetry)}
 }

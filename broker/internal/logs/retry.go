@@ -25,7 +25,7 @@ type probe struct {
 }
 
 // reportDiskError may be called by a log with its locks held.
-func (m *Manager) reportDiskError(id ID) {
+func (m *Manager) reportDiskError(id registry.TopicPartition) {
 	m.hasFailed.Store(true)
 	m.mu.Lock()
 	m.reported = append(m.reported, id)
@@ -103,13 +103,13 @@ func (m *Manager) scheduleProbes(now time.Time) {
 func (m *Manager) Reopen(list []Entry) {
 	old, next := make([]Removal, len(list)), make([]Entry, len(list))
 	for i, e := range list {
-		old[i], next[i] = Removal{e.ID, e.Log, LeaderChanged}, e.Successor(e.Spec)
+		old[i], next[i] = Removal{e.TopicPartition, e.Log, LeaderChanged}, e.Successor(e.Spec)
 	}
 	m.Retire(old)
 	m.openAll(next)
 	for i, e := range list {
 		if next[i].Err == nil && e.Log.Trouble() != nil {
-			m.logger(e.ID).Info("partition takes records again")
+			m.logger(e.TopicPartition).Info("partition takes records again")
 		}
 	}
 }

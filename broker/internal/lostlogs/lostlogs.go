@@ -158,10 +158,10 @@ func (l *lostLog) groupsAtRisk() []string {
 }
 
 // losses has the lost logs of one attempt.
-type losses map[groupapi.Partition]*lostLog
+type losses map[registry.TopicPartition]*lostLog
 
 // add notes an offset if its log is lost. An offset of 0 skips nothing.
-func (l losses) add(group string, p groupapi.Partition, offset int64) {
+func (l losses) add(group string, p registry.TopicPartition, offset int64) {
 	if log := l[p]; log != nil && offset > 0 {
 		log.add(group, offset)
 	} else if log != nil && offset == 0 {
@@ -170,7 +170,7 @@ func (l losses) add(group string, p groupapi.Partition, offset int64) {
 }
 
 // addUnknown is like add for an offset that may be anything.
-func (l losses) addUnknown(group string, p groupapi.Partition) {
+func (l losses) addUnknown(group string, p registry.TopicPartition) {
 	if log := l[p]; log != nil {
 		log.offsets[group] = max(log.offsets[group], 0)
 	}
@@ -210,7 +210,7 @@ func (m *Marker) mark(ctx context.Context, entries []*logs.Entry) error {
 			m.Logger.Error("a log is missing, and an empty one takes its place; if its disk is only unmounted, stop the daemon and mount it",
 				"topic", p.Topic, "partition", p.Number, "first_offset", log.end, "groups", len(log.offsets))
 		}
-		marked = append(marked, logs.Replacement{ID: log.entry.ID, TopicID: log.topicID, FirstOffset: log.end})
+		marked = append(marked, logs.Replacement{TopicPartition: log.entry.TopicPartition, TopicID: log.topicID, FirstOffset: log.end})
 	}
 	m.Logs.Marked(marked)
 	return topicErr
@@ -225,7 +225,7 @@ func (m *Marker) locate(ctx context.Context, entries []*logs.Entry) (_ losses, f
 		if byTopic[e.Topic] == nil {
 			byTopic[e.Topic] = map[int32]*logs.Entry{}
 		}
-		byTopic[e.Topic][e.Partition] = e
+		byTopic[e.Topic][e.Number] = e
 	}
 	for _, topic := range slices.Sorted(maps.Keys(byTopic)) {
 		kv, err := m.get(ctx, m.Root.Topic(topic))
@@ -241,7 +241,7 @@ func (m *Marker) locate(ctx context.Context, entries []*logs.Entry) (_ losses, f
 			if e := byTopic[topic][p.Number]; e != nil && e.TopicID == rec.ID() {
 				log := newLostLog(*kv, rec, p)
 				log.entry = e
-				lost[groupapi.Partition{Topic: topic, Number: p.Number}] = log
+				lost[registry.TopicPartition{Topic: topic, Number: p.Number}] = log
 			}
 		}
 		if len(lost)-before < len(byTopic[topic]) {
@@ -260,7 +260,7 @@ func (m *Marker) get(ctx context.Context, key string) (*registry.KV, error) {
 
 func (m *Marker) searchRegistry(ctx context.Context, lost losses) error {
 	return m.eachOffsetKey(ctx, func(at registry.Location, kv registry.KV) {
-		p := groupapi.Partition{Topic: at.Topic, Number: at.Partition.Number}
+		p := registry.TopicPartition{Topic: at.Topic, Number: at.Partition.Number}
 		if offset, err := registry.ParseOffset(kv); err != nil {
 			lost.addUnknown(at.Group, p)
 		} else {
@@ -417,7 +417,7 @@ func (m *Marker) writeMarks(ctx context.Context, log *lostLog) (groups int, _ er
 		rest = rest[n:]
 	}
 	if isShorter := log.entry == nil; isShorter && len(losses.Losses) > 0 {
-		m.saveLosses(groupapi.Partition{Topic: log.partition.Topic, Number: log.partition.Number}, log.id(), losses)
+		m.saveLosses(log.partition.TopicPartition(), log.id(), losses)
 	}
 	return groups, nil
 }

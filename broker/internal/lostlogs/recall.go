@@ -6,9 +6,7 @@ import (
 	"io/fs"
 	"time"
 
-	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -51,8 +49,8 @@ func (c *check) recall(ctx context.Context) ([]*check, error) {
 }
 
 // loadLosses returns a log's copy of its losses. Most logs have none.
-func (m *Marker) loadLosses(p groupapi.Partition, log keys.LogID) keys.Losses {
-	data, err := m.Logs.LoadLosses(logs.ID{Topic: p.Topic, Partition: p.Number}, log.Topic)
+func (m *Marker) loadLosses(p registry.TopicPartition, log keys.LogID) keys.Losses {
+	data, err := m.Logs.LoadLosses(p, log.Topic)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		m.Logger.Warn("the earlier losses of a log are unknown; after a restore of the registry, its groups may skip records",
 			"topic", p.Topic, "partition", p.Number, "error", err)
@@ -61,10 +59,10 @@ func (m *Marker) loadLosses(p groupapi.Partition, log keys.LogID) keys.Losses {
 }
 
 // saveLosses only warns of a failure, because the groups are marked, and the next start tries again.
-func (m *Marker) saveLosses(p groupapi.Partition, log keys.LogID, losses keys.Losses) {
+func (m *Marker) saveLosses(p registry.TopicPartition, log keys.LogID, losses keys.Losses) {
 	data, err := registry.Encode(losses)
 	if err == nil {
-		err = m.Logs.SaveLosses(logs.ID{Topic: p.Topic, Partition: p.Number}, log.Topic, data)
+		err = m.Logs.SaveLosses(p, log.Topic, data)
 	}
 	if err != nil {
 		m.Logger.Warn("the loss of a log is noted only in the registry; after a restore of an older backup, its groups may skip records",

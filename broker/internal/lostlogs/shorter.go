@@ -77,13 +77,13 @@ func (m *Marker) CheckEnds(ctx context.Context) {
 // A check compares the offsets of all groups with the ends of some logs.
 type check struct {
 	*Marker
-	logs map[groupapi.Partition]foundLog
+	logs map[registry.TopicPartition]foundLog
 
 	hasRecalled      bool
 	forgotten        []*check // see recall
 	searchedRegistry bool
 	searchedGroups   map[string]bool // at their coordinators
-	beyond           map[groupapi.Partition][]excess
+	beyond           map[registry.TopicPartition][]excess
 }
 
 type foundLog struct {
@@ -116,13 +116,13 @@ func (m *Marker) newCheck() *check {
 	}
 	c := m.emptyCheck()
 	for _, f := range found {
-		c.logs[groupapi.Partition{Topic: f.Topic, Number: f.Partition}] = foundLog{id: keys.LogID{Topic: f.TopicID, Number: f.Partition}, end: f.End}
+		c.logs[registry.TopicPartition{Topic: f.Topic, Number: f.Number}] = foundLog{id: keys.LogID{Topic: f.TopicID, Number: f.Number}, end: f.End}
 	}
 	return c
 }
 
 func (m *Marker) emptyCheck() *check {
-	return &check{Marker: m, logs: map[groupapi.Partition]foundLog{}, searchedGroups: map[string]bool{}, beyond: map[groupapi.Partition][]excess{}}
+	return &check{Marker: m, logs: map[registry.TopicPartition]foundLog{}, searchedGroups: map[string]bool{}, beyond: map[registry.TopicPartition][]excess{}}
 }
 
 // attempt goes on where the last attempt has failed. A coordinator that is down holds up only its own groups.
@@ -163,7 +163,7 @@ func (c *check) search(ctx context.Context) error {
 	return nil
 }
 
-func (c *check) note(p groupapi.Partition, e excess) {
+func (c *check) note(p registry.TopicPartition, e excess) {
 	if log, ok := c.logs[p]; ok && e.offset > log.end && e.precedes(c.loss(log.end)) {
 		c.beyond[p] = append(c.beyond[p], e)
 	}
@@ -171,7 +171,7 @@ func (c *check) note(p groupapi.Partition, e excess) {
 
 func (c *check) noteKey(at registry.Location, kv registry.KV) {
 	if offset, err := registry.ParseOffset(kv); err == nil {
-		c.note(groupapi.Partition{Topic: at.Topic, Number: at.Partition.Number}, excess{group: at.Group, offset: offset, key: kv})
+		c.note(registry.TopicPartition{Topic: at.Topic, Number: at.Partition.Number}, excess{group: at.Group, offset: offset, key: kv})
 	}
 }
 
@@ -229,7 +229,7 @@ func (c *check) markAll(ctx context.Context) error {
 }
 
 // markLog marks the groups of c.beyond[p], unless the topic has been deleted meanwhile.
-func (c *check) markLog(ctx context.Context, p groupapi.Partition) error {
+func (c *check) markLog(ctx context.Context, p registry.TopicPartition) error {
 	found := c.logs[p]
 	kv, err := c.get(ctx, c.Root.Topic(p.Topic))
 	if err != nil || kv == nil {

@@ -19,6 +19,7 @@ import (
 	"github.com/muster-io/muster/internal/base/hedge"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/registry"
 )
 
 const (
@@ -218,8 +219,8 @@ func (c *Client) knownCoordinators(groups []string) map[string]target {
 }
 
 // ListOffsets asks about all partitions of some topics. The result lacks those whose leaders do not tell.
-func (c *Client) ListOffsets(ctx context.Context, topics []string, timestamp int64) map[client.Partition]int64 {
-	req, found := kmsg.NewPtrListOffsetsRequest(), map[client.Partition]int64{}
+func (c *Client) ListOffsets(ctx context.Context, topics []string, timestamp int64) map[registry.TopicPartition]int64 {
+	req, found := kmsg.NewPtrListOffsetsRequest(), map[registry.TopicPartition]int64{}
 	for _, name := range topics {
 		t := kmsg.ListOffsetsRequestTopic{Topic: name}
 		for number := range cmp.Or(c.cluster.Routes().Topics[name], &Topic{}).Partitions {
@@ -234,7 +235,7 @@ func (c *Client) ListOffsets(ctx context.Context, topics []string, timestamp int
 		for _, t := range shard.Resp.(*kmsg.ListOffsetsResponse).Topics {
 			for _, p := range t.Partitions {
 				if p.ErrorCode == 0 {
-					found[client.Partition{Topic: t.Topic, Number: p.Partition}] = p.Offset
+					found[registry.TopicPartition{Topic: t.Topic, Number: p.Partition}] = p.Offset
 				}
 			}
 		}

@@ -50,7 +50,7 @@ func TestHolds(t *testing.T) {
 	r.run("missing-right", holdsMissingRight)
 }
 
-var holdsT0 = groupapi.Partition{Topic: "t"}
+var holdsT0 = registry.TopicPartition{Topic: "t"}
 
 func holdsEveryVersion(r *holdsRig) {
 	for version := int16(1); version <= 10; version++ {
@@ -105,7 +105,7 @@ func holdsHandOver(r *holdsRig) {
 	found, err := r.tool.Fetch(r.Context(), r.group)
 	r.must(err)
 	r.want("what a tool reads", found[r.group][holdsT0], groupapi.Offset{Offset: 20, Epoch: offsets.EpochOf(0), Metadata: "note"})
-	err = r.tool.Commit(r.Context(), r.group, map[groupapi.Partition]groupapi.Offset{holdsT0: {Offset: 1}})
+	err = r.tool.Commit(r.Context(), r.group, map[registry.TopicPartition]groupapi.Offset{holdsT0: {Offset: 1}})
 	r.want("a tool's commit is refused", errors.Is(err, groupapi.ErrInUse), true)
 	r.want("the deletion is refused", errors.Is(r.tool.DeleteGroup(r.Context(), r.group), groupapi.ErrInUse), true)
 
@@ -191,7 +191,7 @@ func holdsLostUnderMembers(r *holdsRig) {
 
 func holdsTools(r *holdsRig) {
 	replace := func(offset, seen int64) int {
-		changed, err := r.tool.Replace(r.Context(), r.group, map[groupapi.Partition]groupapi.Offset{holdsT0: {Offset: offset}}, map[groupapi.Partition]int64{holdsT0: seen})
+		changed, err := r.tool.Replace(r.Context(), r.group, map[registry.TopicPartition]groupapi.Offset{holdsT0: {Offset: offset}}, map[registry.TopicPartition]int64{holdsT0: seen})
 		r.must(err)
 		return len(changed)
 	}
@@ -344,8 +344,8 @@ func holdsDeletions(r *holdsRig) {
 	m := r.joinHere()
 	r.want("commit", r.commit(2, m, "t", 5), int16(0))
 	r.want("commit", r.commit(2, m, "u", 6), int16(0))
-	r.want("a subscribed topic", errors.Is(r.tool.DeleteOffsets(r.Context(), r.group, []groupapi.Partition{holdsT0}), groupapi.ErrInUse), true)
-	r.must(r.tool.DeleteOffsets(r.Context(), r.group, []groupapi.Partition{{Topic: "u"}}))
+	r.want("a subscribed topic", errors.Is(r.tool.DeleteOffsets(r.Context(), r.group, []registry.TopicPartition{holdsT0}), groupapi.ErrInUse), true)
+	r.must(r.tool.DeleteOffsets(r.Context(), r.group, []registry.TopicPartition{{Topic: "u"}}))
 	r.want("in Kafka", fmt.Sprint(r.inKafka("t").Offset, r.inKafka("u").Offset, r.hold().Held), "5 -1 true")
 	r.want("a group with a member", errors.Is(r.tool.DeleteGroup(r.Context(), r.group), groupapi.ErrInUse), true)
 	r.once(2, r.leaveRequest(m))

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
 )
 
 // To the command, a daemon that is behind the registry looks like a topic that is created late.
@@ -24,8 +25,8 @@ func TestOffsetsCommandsWaitForADaemonThatLacksATopic(t *testing.T) {
 	}
 	defer brokers.Close()
 	a := &connect.LogAsker{Command: &cli.Command{ErrWriter: io.Discard}, Client: brokers, LearnLimit: time.Minute}
-	found := make(chan map[groupapi.Partition]int64, 1)
-	late := []groupapi.Partition{{Topic: "late"}}
+	found := make(chan map[registry.TopicPartition]int64, 1)
+	late := []registry.TopicPartition{{Topic: "late"}}
 	go func() { found <- a.Logs(t.Context(), late, groupapi.Earliest) }()
 	for range 2 { // the client by itself gives up meanwhile
 		brokers.Logs(t.Context(), late, groupapi.Earliest)

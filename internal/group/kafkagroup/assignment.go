@@ -9,26 +9,27 @@ import (
 	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
 )
 
 // Assignment is who owns what in a Kafka group.
 type Assignment struct {
 	// Owners has the member ids for each assigned partition, and none for every other
 	// partition of a subscribed topic.
-	Owners map[groupapi.Partition][]string
+	Owners map[registry.TopicPartition][]string
 	// Unreadable lists the members whose assignment cannot be read. They may own anything.
 	Unreadable []string
 	// Missing lists the subscribed topics that do not exist, then the regular expressions that
 	// match none.
 	Missing []keys.Missing
 	// Targets has the member that each partition is to reach, in a consumer-protocol group.
-	Targets map[groupapi.Partition]string
+	Targets map[registry.TopicPartition]string
 }
 
 // Assigned compares the members' assignments and subscriptions with the topics, which are
 // as in keys.Topics.Logs and may be nil.
 func Assigned(c groupapi.Classic, topics map[string]map[int32]int32) Assignment {
-	a := Assignment{Owners: map[groupapi.Partition][]string{}, Targets: map[groupapi.Partition]string{}}
+	a := Assignment{Owners: map[registry.TopicPartition][]string{}, Targets: map[registry.TopicPartition]string{}}
 	subscribed, unmatched, matches := map[string]keys.Missing{}, map[string]keys.Missing{}, regexMatches(c, topics)
 	for _, m := range c.Members {
 		for _, p := range m.Assigned {
@@ -57,7 +58,7 @@ func Assigned(c groupapi.Classic, topics map[string]map[int32]int32) Assignment 
 			a.Missing = append(a.Missing, m)
 		}
 		for number := range topics[topic] {
-			if p := (groupapi.Partition{Topic: topic, Number: number}); a.Owners[p] == nil {
+			if p := (registry.TopicPartition{Topic: topic, Number: number}); a.Owners[p] == nil {
 				a.Owners[p] = nil
 			}
 		}

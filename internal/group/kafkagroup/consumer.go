@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
 )
 
 // regexMatches returns the topics that match each regular expression of the members. They may be
@@ -32,7 +33,7 @@ func regexMatches(c groupapi.Classic, topics map[string]map[int32]int32) map[str
 }
 
 // Has reports whether the sorted list contains p.
-func Has(list []groupapi.Partition, p groupapi.Partition) bool {
+func Has(list []registry.TopicPartition, p registry.TopicPartition) bool {
 	_, ok := slices.BinarySearchFunc(list, p, groupapi.ComparePartitions)
 	return ok
 }
@@ -40,8 +41,8 @@ func Has(list []groupapi.Partition, p groupapi.Partition) bool {
 // Delays reports whether a partition waits for the next step of m, a member of a consumer
 // group: m holds one that is not in its target, or has not taken one that is free.
 func (a Assignment) Delays(m groupapi.ClassicMember) bool {
-	return slices.ContainsFunc(m.Assigned, func(p groupapi.Partition) bool { return a.Targets[p] != m.ID }) ||
-		slices.ContainsFunc(m.Target, func(p groupapi.Partition) bool { return len(a.Owners[p]) == 0 })
+	return slices.ContainsFunc(m.Assigned, func(p registry.TopicPartition) bool { return a.Targets[p] != m.ID }) ||
+		slices.ContainsFunc(m.Target, func(p registry.TopicPartition) bool { return len(a.Owners[p]) == 0 })
 }
 
 // consumerProgress says what a moving consumer-protocol group waits for.

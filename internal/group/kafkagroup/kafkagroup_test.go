@@ -19,9 +19,9 @@ type (
 	members = []groupapi.ClassicMember
 )
 
-func partitions(topic string, numbers ...int32) (list []groupapi.Partition) {
+func partitions(topic string, numbers ...int32) (list []registry.TopicPartition) {
 	for _, n := range numbers {
-		list = append(list, groupapi.Partition{Topic: topic, Number: n})
+		list = append(list, registry.TopicPartition{Topic: topic, Number: n})
 	}
 	return list
 }

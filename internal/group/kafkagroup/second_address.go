@@ -15,7 +15,7 @@ const BothAddresses = "put Muster into its list of brokers too"
 // SecondAddress names the ZooKeeper members that commit at Kafka itself, or returns "". pykafka and
 // kafka-pixy do so if only their ZooKeeper has changed. A commit through a daemon would have taken the hold,
 // under which Kafka refuses theirs.
-func SecondAddress(g *keys.Group, h groupapi.Hold, inKafka map[groupapi.Partition]int64) string {
+func SecondAddress(g *keys.Group, h groupapi.Hold, inKafka map[registry.TopicPartition]int64) string {
 	if h.Held || h.Taken() {
 		return ""
 	}
@@ -26,7 +26,7 @@ func SecondAddress(g *keys.Group, h groupapi.Hold, inKafka map[groupapi.Partitio
 	elsewhere, here := map[registry.LeaseID]bool{}, map[registry.LeaseID]bool{}
 	for _, owner := range g.Owners {
 		key := offsets[owner.Partition]
-		offset, committed := inKafka[groupapi.Partition{Topic: owner.Partition.Topic, Number: owner.Partition.Number}]
+		offset, committed := inKafka[owner.Partition.TopicPartition()]
 		if key.ModRevision > owner.CreateRevision {
 			here[owner.Lease] = true
 		} else if committed && (key.Key == "" || offset > key.Record) {

@@ -20,7 +20,7 @@ type Probes struct {
 	Starts, Ends map[registry.Partition]int64
 	// Committed is what groups have in the topic, by group; those that could not be
 	// asked are missing.
-	Committed map[string]map[groupapi.Partition]int64
+	Committed map[string]map[registry.TopicPartition]int64
 	// Classic describes the groups with the protocol key, and others with members of
 	// Kafka's group protocol.
 	Classic map[string]groupapi.Classic
@@ -47,8 +47,8 @@ type Questions struct {
 	Groups     []string             // that commit to both stores, or may
 	Claimed    []string             // groups with the protocol key or stand-ins
 
-	led         map[int32][]groupapi.Partition // the logs on each broker's disk
-	withHome    func(groupapi.Partition) (registry.Partition, bool)
+	led         map[int32][]registry.TopicPartition // the logs on each broker's disk
+	withHome    func(registry.TopicPartition) (registry.Partition, bool)
 	dialer      groupapi.Dialer
 	store       registry.Store // nil unless a Doctor asks
 	root        registry.Root
@@ -62,12 +62,12 @@ type Questions struct {
 func (t Tree) Questions() Questions { return t.read().questions() }
 
 func (m *model) questions() Questions {
-	q := Questions{Brokers: map[int32]registry.BrokerRecord{}, led: map[int32][]groupapi.Partition{},
+	q := Questions{Brokers: map[int32]registry.BrokerRecord{}, led: map[int32][]registry.TopicPartition{},
 		root: m.root, withHome: m.withHome, brokerKeys: map[int32]registry.KV{}}
 	for name, t := range m.topics {
 		m.eachPartition(name, func(number, leader int32, _ []int32) {
 			if !t.inEtcd(number) {
-				q.led[leader] = append(q.led[leader], groupapi.Partition{Topic: name, Number: number})
+				q.led[leader] = append(q.led[leader], registry.TopicPartition{Topic: name, Number: number})
 			}
 		})
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
 )
 
 func TestOnlyLastingStatesOfConsumerGroupsAreFindings(t *testing.T) {
@@ -18,7 +19,7 @@ func TestOnlyLastingStatesOfConsumerGroupsAreFindings(t *testing.T) {
 	moving := func(list ...groupapi.ClassicMember) groupapi.Classic {
 		return group(groupapi.StateReconciling, time.Hour, list...)
 	}
-	orders, both := []string{"orders"}, []groupapi.Partition{{Topic: "orders"}, {Topic: "orders", Number: 1}}
+	orders, both := []string{"orders"}, []registry.TopicPartition{{Topic: "orders"}, {Topic: "orders", Number: 1}}
 	whole := groupapi.ClassicMember{ID: "a", Epoch: 3, Topics: orders, Assigned: both, Target: both}
 	away := whole
 	away.Epoch = groupapi.EpochAway

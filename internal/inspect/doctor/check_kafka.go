@@ -159,6 +159,6 @@ func (c *checker) checkAssignment(kv registry.KV, d groupapi.Classic, l *groups.
 	}
 }
 
-func partitionOf(r groups.Row) groupapi.Partition {
-	return groupapi.Partition{Topic: r.Topic, Number: r.Partition}
+func partitionOf(r groups.Row) registry.TopicPartition {
+	return registry.TopicPartition{Topic: r.Topic, Number: r.Partition}
 }

@@ -21,12 +21,12 @@ const partitionsPerProbe = 2000
 // diskState is what a broker says about its logs.
 type diskState struct {
 	full    bool
-	offline []groupapi.Partition // sorted
+	offline []registry.TopicPartition // sorted
 }
 
 // askDisk asks a broker whether it has room, and which of the partitions that it leads
 // have no usable log.
-func askDisk(ctx context.Context, d groupapi.Dialer, rec registry.BrokerRecord, led []groupapi.Partition, inKafka bool) (state diskState, err error) {
+func askDisk(ctx context.Context, d groupapi.Dialer, rec registry.BrokerRecord, led []registry.TopicPartition, inKafka bool) (state diskState, err error) {
 	client, err := d.NewClient([]string{rec.Address()})
 	if err != nil {
 		return state, err
@@ -35,7 +35,7 @@ func askDisk(ctx context.Context, d groupapi.Dialer, rec registry.BrokerRecord, 
 	ctx, cancel := context.WithTimeout(ctx, silenceLimit)
 	defer cancel()
 	broker := client.SeedBrokers()[0]
-	codes := map[groupapi.Partition]int16{}
+	codes := map[registry.TopicPartition]int16{}
 	led = slices.SortedFunc(slices.Values(led), groupapi.ComparePartitions)
 	for part := range slices.Chunk(led, partitionsPerProbe) {
 		res, err := logEndsRequest(part).RequestWith(ctx, broker)
@@ -44,7 +44,7 @@ func askDisk(ctx context.Context, d groupapi.Dialer, rec registry.BrokerRecord, 
 		}
 		for _, t := range res.Topics {
 			for _, p := range t.Partitions {
-				codes[groupapi.Partition{Topic: t.Topic, Number: p.Partition}] = p.ErrorCode
+				codes[registry.TopicPartition{Topic: t.Topic, Number: p.Partition}] = p.ErrorCode
 			}
 		}
 	}
@@ -63,7 +63,7 @@ func askDisk(ctx context.Context, d groupapi.Dialer, rec registry.BrokerRecord, 
 		state.full = state.full || dir.UsableBytes == 0
 		for _, t := range dir.Topics {
 			for _, p := range t.Partitions {
-				delete(codes, groupapi.Partition{Topic: t.Topic, Number: p.Partition})
+				delete(codes, registry.TopicPartition{Topic: t.Topic, Number: p.Partition})
 			}
 		}
 	}
@@ -77,7 +77,7 @@ func askDisk(ctx context.Context, d groupapi.Dialer, rec registry.BrokerRecord, 
 	return state, nil
 }
 
-func logEndsRequest(sorted []groupapi.Partition) *kmsg.ListOffsetsRequest {
+func logEndsRequest(sorted []registry.TopicPartition) *kmsg.ListOffsetsRequest {
 	req := kmsg.NewPtrListOffsetsRequest()
 	for i, p := range sorted {
 		if i == 0 || sorted[i-1].Topic != p.Topic {
@@ -97,7 +97,7 @@ func (c *checker) checkDisk(id int32, kv registry.KV) {
 	if state.full {
 		c.find(CodeDiskFull, kv, fmt.Sprintf("the disk of daemon %d is full", id))
 	}
-	byCode := map[Code][]groupapi.Partition{}
+	byCode := map[Code][]registry.TopicPartition{}
 	for _, p := range state.offline {
 		code := CodeLogOffline
 		if p.Topic == offsetsTopic {

@@ -28,7 +28,7 @@ func newMixedWorld(t *testing.T) *mixedWorld {
 	w.put("/consumers/shop/ids/static:pod", `{"version":1,"subscription":{"orders":1},"pattern":"static","timestamp":"1",
 		"stand_in":{"protocol":"consumer","member":"k","instance":"pod"}}`, w.standIns)
 	w.put("/consumers/shop/owners/orders/1-1", "static:pod-0", w.standIns)
-	own := []groupapi.Partition{{Topic: "orders", Number: 1}}
+	own := []registry.TopicPartition{{Topic: "orders", Number: 1}}
 	w.answer = groupapi.Classic{State: groupapi.StateStable, Consumer: true, Mixed: true,
 		Members: []groupapi.ClassicMember{{ID: "k", InstanceID: new("pod"), Topics: []string{"orders"}, Assigned: own, Target: own}}}
 	return w

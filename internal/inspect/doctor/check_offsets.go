@@ -6,7 +6,6 @@ import (
 
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/position"
-	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -80,7 +79,7 @@ func (c *checker) checkLostLogs(topics *keys.Topics) {
 }
 
 // withHome returns a partition as the registry names it, if its topic has it and is not gone from Kafka.
-func (m *model) withHome(p groupapi.Partition) (_ registry.Partition, ok bool) {
+func (m *model) withHome(p registry.TopicPartition) (_ registry.Partition, ok bool) {
 	t := m.topics[p.Topic]
 	if t == nil || t.rec == nil || t.rec.Gone != "" {
 		return registry.Partition{}, false

@@ -4,7 +4,6 @@ import (
 	"fmt"
 
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -31,8 +30,8 @@ func (c *checker) checkStores(name string, g *keys.Group) {
 }
 
 // compareStores notes where one of two stores has not what the other has.
-func (c *checker) compareStores(g *keys.Group, inTopic map[groupapi.Partition]int64) {
-	seen := map[groupapi.Partition]bool{}
+func (c *checker) compareStores(g *keys.Group, inTopic map[registry.TopicPartition]int64) {
+	seen := map[registry.TopicPartition]bool{}
 	// After the roll to Kafka, its clients commit only there. Members that wait for them own nothing.
 	left := c.inKafka && len(g.Owners) == 0 && g.Protocol.Key == ""
 	for _, o := range g.Offsets {
@@ -43,7 +42,7 @@ func (c *checker) compareStores(g *keys.Group, inTopic map[groupapi.Partition]in
 		if t := c.topics[o.Partition.Topic]; t != nil && t.rec != nil && t.rec.NoLog {
 			continue // a checkpoint stays in the registry
 		}
-		p := groupapi.Partition{Topic: o.Partition.Topic, Number: o.Partition.Number}
+		p := o.Partition.TopicPartition()
 		seen[p] = true
 		switch offset, there := inTopic[p]; {
 		case !there:

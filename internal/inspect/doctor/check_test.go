@@ -10,7 +10,6 @@ import (
 
 	"github.com/muster-io/muster/internal/inspect/doctor"
 	"github.com/muster-io/muster/internal/testkit/bubble"
-	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -24,7 +23,7 @@ type world struct {
 	broker, member registry.LeaseID
 	answers        map[int32]string
 	starts, ends   map[registry.Partition]int64
-	committed      map[string]map[groupapi.Partition]int64
+	committed      map[string]map[registry.TopicPartition]int64
 }
 
 const memberID = "node-a:0b0c"
@@ -66,9 +65,9 @@ func (w *world) shards() {
 func (w *world) dual(inTopic ...int64) {
 	w.t.Helper()
 	w.migrated("dual")
-	w.committed = map[string]map[groupapi.Partition]int64{"shop": {}}
+	w.committed = map[string]map[registry.TopicPartition]int64{"shop": {}}
 	for p, offset := range inTopic {
-		w.committed["shop"][groupapi.Partition{Topic: "orders", Number: int32(p)}] = offset
+		w.committed["shop"][registry.TopicPartition{Topic: "orders", Number: int32(p)}] = offset
 	}
 }
 
@@ -223,7 +222,7 @@ func faults() []fault {
 		always("offset past the end in the topic", func(w *world) { w.dual(5, 6); w.migrated("topic") },
 			"offset-past-log-end /consumers/shop/offsets/orders/1-1"),
 		always("offset past the end, of a group without keys", func(w *world) {
-			w.committed = map[string]map[groupapi.Partition]int64{"job": {{Topic: "orders"}: 500, {Topic: "gone"}: 500}}
+			w.committed = map[string]map[registry.TopicPartition]int64{"job": {{Topic: "orders"}: 500, {Topic: "gone"}: 500}}
 		}, "offset-past-log-end /consumers/job/offsets/orders/1-0"),
 		always("offset before the start in the topic", func(w *world) {
 			w.dual(2, 5)

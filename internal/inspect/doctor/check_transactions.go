@@ -33,7 +33,7 @@ type transactionProbes struct {
 
 // A hangingTransaction is open in a log, and no coordinator will end it.
 type hangingTransaction struct {
-	groupapi.Partition
+	registry.TopicPartition
 	*groupapi.OpenTransaction
 	broker int32
 	first  int64
@@ -62,7 +62,7 @@ func askTransactions(ctx context.Context, alive map[int32]registry.BrokerRecord,
 	if err == nil && !client.LacksKey(q.dialer) {
 		p.hanging = slices.DeleteFunc(open, func(h hangingTransaction) bool {
 			return slices.ContainsFunc(p.unfinished, func(t groupapi.Transaction) bool {
-				return t.ProducerID == h.ProducerID && slices.Contains(t.Partitions, h.Partition)
+				return t.ProducerID == h.ProducerID && slices.Contains(t.Partitions, h.TopicPartition)
 			})
 		})
 	}
@@ -73,13 +73,13 @@ func askTransactions(ctx context.Context, alive map[int32]registry.BrokerRecord,
 func askOpen(ctx context.Context, brokers *groupapi.Client, alive map[int32]registry.BrokerRecord, q Questions) (list []hangingTransaction) {
 	ctx, cancel := context.WithTimeout(ctx, answerLimit)
 	defer cancel()
-	leaders := map[groupapi.Partition]int32{}
+	leaders := map[registry.TopicPartition]int32{}
 	for id := range alive {
 		for _, p := range q.led[id] {
 			leaders[p] = id
 		}
 	}
-	ends, err := brokers.Ends(ctx, slices.Collect(maps.Keys(leaders)), func(groupapi.Partition) []int64 { return nil }, nil)
+	ends, err := brokers.Ends(ctx, slices.Collect(maps.Keys(leaders)), func(registry.TopicPartition) []int64 { return nil }, nil)
 	q.timeouts.note("transactions", err) // other failures have their own findings
 	for p, id := range leaders {
 		if t, first := ends.Open(p); t != nil && t.Age >= youngTransaction {
@@ -127,7 +127,7 @@ func (c *checker) checkTransactions() {
 	for _, h := range p.hanging {
 		f := c.suspect(CodeTransactionHanging, registry.KV{Key: c.root.PartitionState(h.Topic, h.Number)},
 			fmt.Sprintf("%s has held %s at offset %d for %v; to abort it: kafka-transactions.sh --bootstrap-server %s abort --topic %s --partition %d --start-offset %d",
-				h.Producer(), h.Partition, h.first, h.Age.Round(time.Second), safetext.ShellWord(c.brokers[h.broker].rec.Address()), safetext.ShellWord(h.Topic), h.Number, h.first))
+				h.Producer(), h.TopicPartition, h.first, h.Age.Round(time.Second), safetext.ShellWord(c.brokers[h.broker].rec.Address()), safetext.ShellWord(h.Topic), h.Number, h.first))
 		f.Broker, f.episode = &h.broker, h.first
 	}
 	for name, facts := range c.probes.observed {

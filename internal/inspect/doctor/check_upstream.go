@@ -260,7 +260,7 @@ func (c *checker) waitsForKafka(name string, g *keys.Group) bool {
 func (c *checker) aheadInKafka(name string, g *keys.Group) (records int64) {
 	positions := g.Positions(false, c.mirrored)
 	for _, o := range g.Offsets {
-		inKafka := c.probes.Committed[name][groupapi.Partition{Topic: o.Partition.Topic, Number: o.Partition.Number}]
+		inKafka := c.probes.Committed[name][o.Partition.TopicPartition()]
 		if o.Err == nil && inKafka > o.Record {
 			records += positions.Unread(o.Partition, o.Record, inKafka, true)
 		}

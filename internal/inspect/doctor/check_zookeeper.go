@@ -11,7 +11,6 @@ import (
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/internal/zkport"
-	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -95,7 +94,7 @@ func (c *checker) checkZooKeeperStores(g *keys.Group, p *groups.Picture) {
 	}
 	elsewhere, inRegistry := map[string]string{}, map[string]bool{}
 	for partition, o := range p.Owners {
-		k, inTopic := offsets[partition], committed[groupapi.Partition{Topic: partition.Topic, Number: partition.Number}]
+		k, inTopic := offsets[partition], committed[partition.TopicPartition()]
 		written := k.ModRevision > max(o.Token, g.Migration.ModRevision) // in phase dual the daemons write the key
 		inRegistry[o.Member] = inRegistry[o.Member] || written
 		switch {

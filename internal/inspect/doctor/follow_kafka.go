@@ -34,7 +34,7 @@ type kafkaPoller struct {
 	claimed  bool  // the group has the protocol key
 	revision int64 // at which that was read
 	last     kafkaLook
-	owners   map[groupapi.Partition][]string // as last reported
+	owners   map[registry.TopicPartition][]string // as last reported
 
 	records   *groupapi.ShareCounts // likewise
 	recordsAt time.Time             // when they were last asked for
@@ -149,8 +149,8 @@ func (p *kafkaPoller) advance(c kafkaLook) (lines []Line) {
 }
 
 // moves returns a line for each ownership that has ended or begun.
-func (p *kafkaPoller) moves(owners map[groupapi.Partition][]string) (lines []Line) {
-	report := func(kind string, in, notIn map[groupapi.Partition][]string) {
+func (p *kafkaPoller) moves(owners map[registry.TopicPartition][]string) (lines []Line) {
+	report := func(kind string, in, notIn map[registry.TopicPartition][]string) {
 		for _, partition := range slices.SortedFunc(maps.Keys(in), groupapi.ComparePartitions) {
 			for _, id := range in[partition] {
 				if _, stays := slices.BinarySearch(notIn[partition], id); stays {
@@ -173,11 +173,11 @@ func (c kafkaLook) rebalancing() bool { return kafkagroup.Rebalancing(c.Classic)
 
 // owners returns the sorted owners of each partition. A layout without topics has only the
 // partitions that are owned.
-func (c kafkaLook) owners() map[groupapi.Partition][]string {
+func (c kafkaLook) owners() map[registry.TopicPartition][]string {
 	if c.Share {
 		return nil
 	}
-	owners := map[groupapi.Partition][]string{}
+	owners := map[registry.TopicPartition][]string{}
 	for _, r := range c.layout.Partitions {
 		owners[partitionOf(r)] = c.layout.Owners(r)
 	}

@@ -132,9 +132,9 @@ func askLogs(ctx context.Context, alive map[int32]registry.BrokerRecord, q Quest
 	defer brokers.Close()
 	ctx, cancel := context.WithTimeout(ctx, silenceLimit)
 	defer cancel()
-	asked := make([]groupapi.Partition, len(partitions))
+	asked := make([]registry.TopicPartition, len(partitions))
 	for i, p := range partitions {
-		asked[i] = groupapi.Partition{Topic: p.Topic, Number: p.Number}
+		asked[i] = p.TopicPartition()
 	}
 	offsets, err := brokers.ListOffsets(ctx, asked, timestamp)
 	q.timeouts.note("the offsets of logs", err)
@@ -165,7 +165,7 @@ func askAdvertised(ctx context.Context, d groupapi.Dialer, alive map[int32]regis
 }
 
 // askCommitted asks the coordinators what groups have in the topic.
-func askCommitted(ctx context.Context, d groupapi.Dialer, alive map[int32]registry.BrokerRecord, list []string, late *timeouts) map[string]map[groupapi.Partition]int64 {
+func askCommitted(ctx context.Context, d groupapi.Dialer, alive map[int32]registry.BrokerRecord, list []string, late *timeouts) map[string]map[registry.TopicPartition]int64 {
 	if len(list) == 0 {
 		return nil
 	}
@@ -184,12 +184,12 @@ func askCommitted(ctx context.Context, d groupapi.Dialer, alive map[int32]regist
 	} else if err != nil {
 		return nil
 	}
-	found := map[string]map[groupapi.Partition]int64{}
+	found := map[string]map[registry.TopicPartition]int64{}
 	for _, group := range list {
 		if _, unknown := slices.BinarySearch(failed, group); unknown {
 			continue
 		}
-		found[group] = map[groupapi.Partition]int64{}
+		found[group] = map[registry.TopicPartition]int64{}
 		for p, o := range fetched[group] {
 			found[group][p] = o.Offset
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/churn"
 	"github.com/muster-io/muster/internal/testkit/soak"
-	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
 )
 
 // underChurn runs each of the loops until a World has taken 150 random steps.
@@ -43,10 +43,10 @@ func TestDoctorUnderRandomEvents(t *testing.T) {
 	underChurn(t, true, func(t *testing.T, w *churn.World) []func(context.Context) error {
 		d := doctor.Doctor{Store: w.Store, Root: churn.Root, Ask: func(ctx context.Context, q doctor.Questions) doctor.Probes {
 			p := doctor.Probes{Answers: map[int32]string{1: "", 2: "no answer"}, Ends: w.Ends(ctx, q.Partitions), Starts: w.Ends(ctx, q.Partitions),
-				Classic: w.DescribeClassic(ctx, churn.Groups()...), Committed: map[string]map[groupapi.Partition]int64{}}
+				Classic: w.DescribeClassic(ctx, churn.Groups()...), Committed: map[string]map[registry.TopicPartition]int64{}}
 			fetched, _ := w.Fetch(ctx, q.Groups...)
 			for group, list := range fetched {
-				p.Committed[group] = map[groupapi.Partition]int64{}
+				p.Committed[group] = map[registry.TopicPartition]int64{}
 				for partition, o := range list {
 					p.Committed[group][partition] = o.Offset
 				}

@@ -9,7 +9,6 @@ import (
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/internal/testkit/bubble"
-	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -118,7 +117,7 @@ func TestZooKeeperMemberInOtherStore(t *testing.T) {
 			if c.inRegistry > 0 {
 				w.put("/consumers/old/offsets/t/1-0", fmt.Sprint(c.inRegistry), 0)
 			}
-			w.committed = map[string]map[groupapi.Partition]int64{"old": {{Topic: "t"}: c.inTopic}}
+			w.committed = map[string]map[registry.TopicPartition]int64{"old": {{Topic: "t"}: c.inTopic}}
 			if r := w.examine(w.doctor()); r.Healthy != c.healthy {
 				t.Errorf("%+v: found %v", c, found(r))
 			}
@@ -135,7 +134,7 @@ func TestZooKeeperMemberLeftInTheTopic(t *testing.T) {
 			w.put("/consumers/old/offsets/t/1-0", "5", 0)
 			w.put("/consumers/old/migration", `{"version":1,"phase":"`+phase+`","from":"dual"}`, 0)
 			w.put("/consumers/old/storage/b", `{"version":1,"offsets":"`+phase+`"}`, leases['b'])
-			w.committed = map[string]map[groupapi.Partition]int64{"old": {{Topic: "t"}: 9}}
+			w.committed = map[string]map[registry.TopicPartition]int64{"old": {{Topic: "t"}: 9}}
 			if r := w.examine(w.doctor()); r.Healthy != healthy {
 				t.Errorf("phase %s: found %v", phase, found(r))
 			}

@@ -195,7 +195,7 @@ type LogEnds func(ctx context.Context, partitions []registry.Partition) map[regi
 type endsFunc func(ctx context.Context, partitions []registry.Partition, groups ...*positions) groupapi.Ends
 
 func (ends LogEnds) ask(ctx context.Context, partitions []registry.Partition, _ ...*positions) groupapi.Ends {
-	found := groupapi.Ends{Offsets: map[groupapi.Partition]int64{}}
+	found := groupapi.Ends{Offsets: map[registry.TopicPartition]int64{}}
 	if ends != nil {
 		for p, end := range ends(ctx, partitions) {
 			found.Offsets[onBroker(p)] = end

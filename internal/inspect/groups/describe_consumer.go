@@ -5,6 +5,7 @@ import (
 
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
 )
 
 // PatternRegex is the Pattern of a consumer-protocol group's member that has a regular expression. Its
@@ -69,7 +70,7 @@ func newConsumerMember(m groupapi.ClassicMember) *ConsumerMember {
 	return out
 }
 
-func numbersByTopic(list []groupapi.Partition) map[string][]int32 {
+func numbersByTopic(list []registry.TopicPartition) map[string][]int32 {
 	topics := map[string][]int32{}
 	for _, p := range list {
 		topics[p.Topic] = append(topics[p.Topic], p.Number)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
 )
 
 // coordinatorOf is a Topic without offsets that gives one description of every group.
@@ -16,7 +17,7 @@ type coordinatorOf struct {
 	group groupapi.Classic
 }
 
-func (coordinatorOf) Fetch(context.Context, ...string) (map[string]map[groupapi.Partition]groupapi.Offset, error) {
+func (coordinatorOf) Fetch(context.Context, ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, error) {
 	return nil, nil
 }
 
@@ -28,9 +29,9 @@ func (c coordinatorOf) DescribeClassic(_ context.Context, names ...string) map[s
 func TestConsumerGroupInTrouble(t *testing.T) {
 	s := newStage(t)
 	s.topic("t", 4)
-	list := func(numbers ...int32) (list []groupapi.Partition) {
+	list := func(numbers ...int32) (list []registry.TopicPartition) {
 		for _, n := range numbers {
-			list = append(list, groupapi.Partition{Topic: "t", Number: n})
+			list = append(list, registry.TopicPartition{Topic: "t", Number: n})
 		}
 		return list
 	}

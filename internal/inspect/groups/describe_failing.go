@@ -9,7 +9,6 @@ import (
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -18,7 +17,7 @@ func (d *describer) markFailing(g *keys.Group, members []Member) {
 	if len(g.Failing) == 0 {
 		return
 	}
-	rows, owned := map[groupapi.Partition]*Row{}, map[string][]*Row{}
+	rows, owned := map[registry.TopicPartition]*Row{}, map[string][]*Row{}
 	for p, r := range d.rows {
 		rows[onBroker(p)] = r
 		if r.Member != nil {
@@ -65,10 +64,10 @@ func failingMember(k keys.Key[registry.FailingRecord]) string {
 }
 
 // parseFailingName reads one of the Partitions of a registry.FailingRecord.
-func parseFailingName(name string) (_ groupapi.Partition, ok bool) {
+func parseFailingName(name string) (_ registry.TopicPartition, ok bool) {
 	topic, digits, _ := strings.Cut(name, "/")
 	number, err := strconv.ParseInt(digits, 10, 32)
-	return groupapi.Partition{Topic: topic, Number: int32(number)}, err == nil
+	return registry.TopicPartition{Topic: topic, Number: int32(number)}, err == nil
 }
 
 // failingWork words the first of the members' records about their failing work, and counts the others.

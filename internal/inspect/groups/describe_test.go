@@ -18,15 +18,15 @@ type fixedTopic struct {
 	offsets map[int32]int64
 }
 
-func (f fixedTopic) Fetch(context.Context, ...string) (map[string]map[groupapi.Partition]groupapi.Offset, error) {
+func (f fixedTopic) Fetch(context.Context, ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, error) {
 	if f.offsets == nil {
 		return nil, errors.New("no answer")
 	}
-	list := map[groupapi.Partition]groupapi.Offset{}
+	list := map[registry.TopicPartition]groupapi.Offset{}
 	for n, offset := range f.offsets {
-		list[groupapi.Partition{Topic: "t", Number: n}] = groupapi.Offset{Offset: offset}
+		list[registry.TopicPartition{Topic: "t", Number: n}] = groupapi.Offset{Offset: offset}
 	}
-	return map[string]map[groupapi.Partition]groupapi.Offset{"g": list}, nil
+	return map[string]map[registry.TopicPartition]groupapi.Offset{"g": list}, nil
 }
 
 func TestDescribeShowsTheStoreThatCounts(t *testing.T) {

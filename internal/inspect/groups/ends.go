@@ -75,7 +75,7 @@ func askLogs(ctx context.Context, d groupapi.Dialer, brokers map[int32]registry.
 }
 
 type offsetLister interface {
-	ListOffsets(ctx context.Context, partitions []groupapi.Partition, timestamp int64) (map[groupapi.Partition]int64, error)
+	ListOffsets(ctx context.Context, partitions []registry.TopicPartition, timestamp int64) (map[registry.TopicPartition]int64, error)
 }
 
 func listOffsets(ctx context.Context, client offsetLister, partitions []registry.Partition, timestamp int64) (map[registry.Partition]int64, error) {
@@ -90,8 +90,8 @@ func listOffsets(ctx context.Context, client offsetLister, partitions []registry
 	return found, err
 }
 
-func allOnBroker(partitions []registry.Partition) []groupapi.Partition {
-	list := make([]groupapi.Partition, len(partitions))
+func allOnBroker(partitions []registry.Partition) []registry.TopicPartition {
+	list := make([]registry.TopicPartition, len(partitions))
 	for i, p := range partitions {
 		list[i] = onBroker(p)
 	}

@@ -22,7 +22,7 @@ func (withoutKafka) Holds(context.Context, ...string) (map[string]groupapi.Hold,
 	return nil, groupapi.ErrNoKafka
 }
 
-func (b withoutKafka) Ends(ctx context.Context, partitions []groupapi.Partition, _ func(groupapi.Partition) []int64, _ *groupapi.Probes) (groupapi.Ends, error) {
+func (b withoutKafka) Ends(ctx context.Context, partitions []registry.TopicPartition, _ func(registry.TopicPartition) []int64, _ *groupapi.Probes) (groupapi.Ends, error) {
 	found, err := b.ListOffsets(ctx, partitions, groupapi.Latest)
 	return groupapi.Ends{Offsets: found}, err
 }

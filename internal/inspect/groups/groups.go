@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
 )
 
 // Topic is what groups have in the topic __consumer_offsets; *groupapi.Client is one.
@@ -15,7 +16,7 @@ type Topic interface {
 	// Groups lists them.
 	Groups(ctx context.Context) ([]groupapi.Group, error)
 	// Fetch reads what they have committed.
-	Fetch(ctx context.Context, groups ...string) (map[string]map[groupapi.Partition]groupapi.Offset, error)
+	Fetch(ctx context.Context, groups ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, error)
 	// DeleteGroup removes one: groupapi.ErrNotFound, groupapi.ErrInUse.
 	DeleteGroup(ctx context.Context, group string) error
 }

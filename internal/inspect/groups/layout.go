@@ -51,9 +51,9 @@ func IndexTopics(root registry.Root, kvs []registry.KV) TopicIndex {
 // positions is what both stores have of a group.
 type positions struct {
 	inRegistry []keys.Key[int64]
-	inTopic    map[groupapi.Partition]groupapi.Offset
+	inTopic    map[registry.TopicPartition]groupapi.Offset
 	pending    groupapi.Pending
-	shares     map[groupapi.Partition]groupapi.SharePartition
+	shares     map[registry.TopicPartition]groupapi.SharePartition
 	topicErr   error                // why inTopic or shares is unknown
 	positioned []registry.Partition // where a ZooKeeper client has its own position
 }
@@ -164,8 +164,8 @@ func statedDelay(milliseconds int64) time.Duration {
 	return time.Duration(min(max(milliseconds, 0), abandonedAfter.Milliseconds())) * time.Millisecond
 }
 
-func onBroker(p registry.Partition) groupapi.Partition {
-	return groupapi.Partition{Topic: p.Topic, Number: p.Number}
+func onBroker(p registry.Partition) registry.TopicPartition {
+	return p.TopicPartition()
 }
 
 // NeverCommitted reports whether the partition has an owner and records, but no offset.
@@ -256,12 +256,12 @@ func (l *Layout) rows(topics *keys.Topics, at positions) []Row {
 	for _, p := range at.positioned {
 		row(p)
 	}
-	var homes map[groupapi.Partition]int32 // of the rows, for partitions that do not exist
+	var homes map[registry.TopicPartition]int32 // of the rows, for partitions that do not exist
 	for p, o := range at.inTopic {
 		home, ok := topics.Home(p.Topic, p.Number)
 		if !ok {
 			if homes == nil {
-				homes = map[groupapi.Partition]int32{}
+				homes = map[registry.TopicPartition]int32{}
 				for _, r := range rows {
 					homes[onBroker(r.partition())] = r.Broker
 				}
@@ -326,7 +326,7 @@ func (d *Description) setStarts(starts map[registry.Partition]int64) {
 	}
 }
 
-func lagOf(ends groupapi.Ends, p groupapi.Partition, offset *int64) *int64 {
+func lagOf(ends groupapi.Ends, p registry.TopicPartition, offset *int64) *int64 {
 	if offset == nil {
 		return nil
 	}

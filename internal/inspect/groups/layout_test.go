@@ -24,7 +24,7 @@ func TestReadFindsTheFaultsOfEachKind(t *testing.T) {
 	kafka := func(kind, state string, ids ...string) groupapi.Classic {
 		c := groupapi.Classic{Consumer: kind == groups.KindConsumer, State: state}
 		for _, id := range ids {
-			first := []groupapi.Partition{{Topic: "t"}}
+			first := []registry.TopicPartition{{Topic: "t"}}
 			c.Members = append(c.Members, groupapi.ClassicMember{ID: id, Topics: []string{"t"}, Assigned: first, Target: first})
 		}
 		return c

@@ -34,14 +34,14 @@ type agingLog struct {
 }
 
 // ListOffsets takes a while, so that commits and deletions fall between the steps of a poll.
-func (l *agingLog) ListOffsets(ctx context.Context, partitions []groupapi.Partition, timestamp int64) (map[groupapi.Partition]int64, error) {
+func (l *agingLog) ListOffsets(ctx context.Context, partitions []registry.TopicPartition, timestamp int64) (map[registry.TopicPartition]int64, error) {
 	pause.Sleep(ctx, 130*time.Millisecond)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.silent {
 		return nil, errors.New("no answer")
 	}
-	found := map[groupapi.Partition]int64{}
+	found := map[registry.TopicPartition]int64{}
 	for _, p := range partitions {
 		found[p] = map[int64]int64{groupapi.Earliest: l.start, groupapi.Latest: l.end}[timestamp]
 	}

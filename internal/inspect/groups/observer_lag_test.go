@@ -57,8 +57,8 @@ type queue struct {
 	pendingSince    time.Time // of the transaction that holds its offset
 }
 
-func (q *queue) partition() groupapi.Partition {
-	return groupapi.Partition{Topic: q.topic, Number: q.number}
+func (q *queue) partition() registry.TopicPartition {
+	return registry.TopicPartition{Topic: q.topic, Number: q.number}
 }
 
 // A mill is the group g with its queues, the brokers of those, and a real Observer.
@@ -136,10 +136,10 @@ func (m *mill) startObserver() {
 	}
 }
 
-func (m *mill) ListOffsets(_ context.Context, _ []groupapi.Partition, timestamp int64) (map[groupapi.Partition]int64, error) {
+func (m *mill) ListOffsets(_ context.Context, _ []registry.TopicPartition, timestamp int64) (map[registry.TopicPartition]int64, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	bounds := map[groupapi.Partition]int64{}
+	bounds := map[registry.TopicPartition]int64{}
 	for _, q := range m.queues {
 		if !q.silent {
 			bounds[q.partition()] = map[int64]int64{groupapi.Latest: int64(q.end)}[timestamp]
@@ -148,17 +148,17 @@ func (m *mill) ListOffsets(_ context.Context, _ []groupapi.Partition, timestamp 
 	return bounds, nil
 }
 
-func (m *mill) FetchPending(context.Context, ...string) (map[string]map[groupapi.Partition]groupapi.Offset, map[string]groupapi.Pending, error) {
+func (m *mill) FetchPending(context.Context, ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, map[string]groupapi.Pending, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	offsets, pending := map[groupapi.Partition]groupapi.Offset{}, groupapi.Pending{}
+	offsets, pending := map[registry.TopicPartition]groupapi.Offset{}, groupapi.Pending{}
 	for _, q := range m.queues {
 		offsets[q.partition()] = groupapi.Offset{Offset: q.committed}
 		if !q.pendingSince.IsZero() {
 			pending[q.partition()] = &groupapi.OpenTransaction{ProducerID: 7, Since: q.pendingSince, Age: time.Since(q.pendingSince)}
 		}
 	}
-	return map[string]map[groupapi.Partition]groupapi.Offset{"g": offsets}, map[string]groupapi.Pending{"g": pending}, nil
+	return map[string]map[registry.TopicPartition]groupapi.Offset{"g": offsets}, map[string]groupapi.Pending{"g": pending}, nil
 }
 
 // change edits a queue between two seconds.

@@ -91,7 +91,7 @@ type poller struct {
 	client  brokerClient
 	err     error // why client is nil
 	probes  groupapi.Probes
-	silent  map[groupapi.Partition]bool // the logs whose ends it has last asked for in vain
+	silent  map[registry.TopicPartition]bool // the logs whose ends it has last asked for in vain
 }
 
 func (r *poller) close() {
@@ -162,7 +162,7 @@ func (r *poller) readTopic(ctx context.Context, p *poll) {
 			names = append(names, p.groups[i].name)
 		}
 	}
-	var found map[string]map[groupapi.Partition]groupapi.Offset
+	var found map[string]map[registry.TopicPartition]groupapi.Offset
 	var pending map[string]groupapi.Pending
 	err := r.err
 	if err == nil {
@@ -234,8 +234,8 @@ func (r *poller) readHolds(ctx context.Context, p *poll) {
 }
 
 func (r *poller) readEnds(ctx context.Context, p *poll) {
-	logs, readers := map[groupapi.Partition]bool{}, make([]*positions, len(p.groups))
-	want := func(partition groupapi.Partition) {
+	logs, readers := map[registry.TopicPartition]bool{}, make([]*positions, len(p.groups))
+	want := func(partition registry.TopicPartition) {
 		if _, ok := p.topics.Logs[partition.Topic][partition.Number]; ok {
 			logs[partition] = true
 		}
@@ -266,7 +266,7 @@ func (r *poller) readEnds(ctx context.Context, p *poll) {
 		r.probes.Sweep()
 	}
 	if p.all || r.silent == nil {
-		r.silent = map[groupapi.Partition]bool{}
+		r.silent = map[registry.TopicPartition]bool{}
 	}
 	for partition := range logs {
 		if _, answered := p.ends.Offsets[partition]; answered {

@@ -97,11 +97,11 @@ func TestObserverUnderRandomEvents(t *testing.T) {
 // slowBrokers takes a second to tell that each log ends at 100. The group g has committed 5 to them.
 type slowBrokers struct{ *churn.World }
 
-func (slowBrokers) ListOffsets(ctx context.Context, partitions []groupapi.Partition, timestamp int64) (map[groupapi.Partition]int64, error) {
+func (slowBrokers) ListOffsets(ctx context.Context, partitions []registry.TopicPartition, timestamp int64) (map[registry.TopicPartition]int64, error) {
 	if timestamp == groupapi.Earliest {
 		return nil, nil
 	}
-	ends := map[groupapi.Partition]int64{}
+	ends := map[registry.TopicPartition]int64{}
 	for _, p := range partitions {
 		ends[p] = 100
 	}
@@ -109,8 +109,8 @@ func (slowBrokers) ListOffsets(ctx context.Context, partitions []groupapi.Partit
 	return ends, nil
 }
 
-func (slowBrokers) Fetch(context.Context, ...string) (map[string]map[groupapi.Partition]groupapi.Offset, error) {
-	return map[string]map[groupapi.Partition]groupapi.Offset{"g": {{Topic: "t"}: {Offset: 5}}}, nil
+func (slowBrokers) Fetch(context.Context, ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, error) {
+	return map[string]map[registry.TopicPartition]groupapi.Offset{"g": {{Topic: "t"}: {Offset: 5}}}, nil
 }
 
 func TestObserverForgetsADeletedTopicAtOnce(t *testing.T) {
@@ -155,8 +155,8 @@ func TestObserverForgetsADeletedTopicAtOnce(t *testing.T) {
 // growingLogs get a record each second.
 type growingLogs struct{ *churn.World }
 
-func (growingLogs) ListOffsets(_ context.Context, partitions []groupapi.Partition, timestamp int64) (map[groupapi.Partition]int64, error) {
-	ends := map[groupapi.Partition]int64{}
+func (growingLogs) ListOffsets(_ context.Context, partitions []registry.TopicPartition, timestamp int64) (map[registry.TopicPartition]int64, error) {
+	ends := map[registry.TopicPartition]int64{}
 	for _, p := range partitions {
 		if timestamp == groupapi.Latest {
 			ends[p] = time.Now().Unix()

@@ -389,8 +389,8 @@ func TestTroublesOfPlacements(t *testing.T) {
 // shortLogs tells that each log has the offsets from 15 to 20.
 type shortLogs struct{ slowBrokers }
 
-func (shortLogs) ListOffsets(_ context.Context, partitions []groupapi.Partition, timestamp int64) (map[groupapi.Partition]int64, error) {
-	bounds := map[groupapi.Partition]int64{}
+func (shortLogs) ListOffsets(_ context.Context, partitions []registry.TopicPartition, timestamp int64) (map[registry.TopicPartition]int64, error) {
+	bounds := map[registry.TopicPartition]int64{}
 	for _, p := range partitions {
 		bounds[p] = map[int64]int64{groupapi.Earliest: 15, groupapi.Latest: 20}[timestamp]
 	}

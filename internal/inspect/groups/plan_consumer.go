@@ -53,7 +53,7 @@ func (plan *Plan) retarget(g groupapi.Classic, topics map[string]registry.TopicR
 		names[t.ID] = t.Name
 		plan.Total += int(t.Partitions)
 	}
-	before, after := kafkagroup.Assigned(g, nil).Targets, map[groupapi.Partition]string{}
+	before, after := kafkagroup.Assigned(g, nil).Targets, map[registry.TopicPartition]string{}
 	plan.Members = gone
 	for i, m := range members {
 		target, changed := next.Targets[int32(i)]
@@ -61,7 +61,7 @@ func (plan *Plan) retarget(g groupapi.Classic, topics map[string]registry.TopicR
 			target = m.Target
 		}
 		for _, p := range target {
-			after[groupapi.Partition{Topic: names[p.Topic], Number: p.Number}] = m.ID
+			after[registry.TopicPartition{Topic: names[p.Topic], Number: p.Number}] = m.ID
 		}
 		pm := PlanMember{ID: m.ID, After: new(len(target))}
 		if hasMember(g, m.ID) {
@@ -75,8 +75,8 @@ func (plan *Plan) retarget(g groupapi.Classic, topics map[string]registry.TopicR
 }
 
 // compare lists the partitions whose members differ.
-func (plan *Plan) compare(before, after map[groupapi.Partition]string, topics map[string]registry.TopicRecord) {
-	add := func(p groupapi.Partition) {
+func (plan *Plan) compare(before, after map[registry.TopicPartition]string, topics map[string]registry.TopicRecord) {
+	add := func(p registry.TopicPartition) {
 		if rec, exists := topics[p.Topic]; exists && before[p] != after[p] {
 			plan.Moves = append(plan.Moves, Move{p.Topic, p.Number, rec.Partition(p.Topic, p.Number).Home, unlessZero(before[p]), unlessZero(after[p])})
 		}

@@ -37,7 +37,7 @@ type progress struct {
 
 // update sets the Progress of f. The judge learns only from facts that are polled, because the others have the
 // offsets of an earlier poll. inTopic has the times of the commits in the topic.
-func (p *progress) update(now time.Time, f *Facts, polled bool, inTopic map[groupapi.Partition]groupapi.Offset) {
+func (p *progress) update(now time.Time, f *Facts, polled bool, inTopic map[registry.TopicPartition]groupapi.Offset) {
 	sample := sampleOf(f, inTopic)
 	if polled {
 		p.judge.Step(now, &sample)
@@ -47,7 +47,7 @@ func (p *progress) update(now time.Time, f *Facts, polled bool, inTopic map[grou
 	f.Description.addBatches(f.Stalls)
 }
 
-func sampleOf(f *Facts, inTopic map[groupapi.Partition]groupapi.Offset) lag.Sample {
+func sampleOf(f *Facts, inTopic map[registry.TopicPartition]groupapi.Offset) lag.Sample {
 	d := f.Description
 	s := lag.Sample{
 		Partitions:        make([]lag.Partition, len(d.Partitions)),

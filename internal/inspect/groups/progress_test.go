@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
 )
 
 // flow is a partition with a producer and a consumer, in whole seconds.
@@ -471,8 +472,8 @@ func TestTheTopicTellsTheTimeOfACommit(t *testing.T) {
 	f := (&Description{Partitions: []Row{{Topic: "t", Offset: new(int64(7)), Lag: new(int64(1))}}}).Facts()
 	var inTopic, inRegistry progress
 	a, b := *f, *f
-	inTopic.update(now, &a, true, map[groupapi.Partition]groupapi.Offset{{Topic: "t"}: {Offset: 7, At: &at}})
-	inTopic.update(now, &a, true, map[groupapi.Partition]groupapi.Offset{{Topic: "t"}: {Offset: 7, At: &now}}) // the same offset again
+	inTopic.update(now, &a, true, map[registry.TopicPartition]groupapi.Offset{{Topic: "t"}: {Offset: 7, At: &at}})
+	inTopic.update(now, &a, true, map[registry.TopicPartition]groupapi.Offset{{Topic: "t"}: {Offset: 7, At: &now}}) // the same offset again
 	inRegistry.update(now, &b, true, nil)
 	if !a.LastCommit.Equal(at) || b.LastCommit != nil || !b.Observed.Equal(now) {
 		t.Errorf("%+v, %+v", a.Progress, b.Progress)

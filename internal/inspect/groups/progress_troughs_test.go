@@ -5,10 +5,11 @@ import (
 	"testing"
 
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
 )
 
 // FetchPending passes on the pending offsets of a client that knows any.
-func (b withoutKafka) FetchPending(ctx context.Context, groups ...string) (map[string]map[groupapi.Partition]groupapi.Offset, map[string]groupapi.Pending, error) {
+func (b withoutKafka) FetchPending(ctx context.Context, groups ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, map[string]groupapi.Pending, error) {
 	return fetchPending(ctx, b.localBrokers, groups...)
 }
 

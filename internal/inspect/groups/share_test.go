@@ -23,7 +23,7 @@ func newQueue() *queue {
 		DeliveryLimit: 5, MaxLocks: 2000, Oldest: &groupapi.ShareRecord{Offset: 7, Deliveries: 1, Member: "b"}}
 	answer := groupapi.Classic{Share: true, State: groupapi.StateStable}
 	for _, id := range []string{"a", "b"} {
-		answer.Members = append(answer.Members, groupapi.ClassicMember{ID: id, Topics: []string{"t"}, Assigned: []groupapi.Partition{{Topic: "t"}}})
+		answer.Members = append(answer.Members, groupapi.ClassicMember{ID: id, Topics: []string{"t"}, Assigned: []registry.TopicPartition{{Topic: "t"}}})
 	}
 	topics := IndexTopics("", []registry.KV{{Key: registry.Root("").Topic("t"), Value: []byte(`{"version":1,"partitions":{"0":[1]}}`)}})
 	q.state.topics = topics.topics
@@ -34,7 +34,7 @@ func newQueue() *queue {
 // expect lets the members finish so many records in each second, and checks the trend and the troubles.
 func (q *queue) expect(t *testing.T, seconds int, finish int64, want string) *Facts {
 	t.Helper()
-	p := groupapi.Partition{Topic: "t"}
+	p := registry.TopicPartition{Topic: "t"}
 	for range seconds {
 		q.Now, q.Finished = q.Now.Add(time.Second), q.Finished+finish
 		if finish > 0 {
@@ -43,8 +43,8 @@ func (q *queue) expect(t *testing.T, seconds int, finish int64, want string) *Fa
 		if q.Start != nil {
 			q.Lag = q.End - *q.Start - q.Finished
 		}
-		q.group.last = &polled{positions: positions{shares: map[groupapi.Partition]groupapi.SharePartition{p: q.SharePartition}}}
-		q.group.ends = groupapi.Ends{Offsets: map[groupapi.Partition]int64{p: q.End}}
+		q.group.last = &polled{positions: positions{shares: map[registry.TopicPartition]groupapi.SharePartition{p: q.SharePartition}}}
+		q.group.ends = groupapi.Ends{Offsets: map[registry.TopicPartition]int64{p: q.End}}
 		q.state.judge(q.Now, q.group, true)
 	}
 	f := q.group.facts

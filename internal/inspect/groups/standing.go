@@ -181,7 +181,7 @@ type kafkaJudge struct {
 
 // judge returns the standing of a partition that has those owners, the reason for a standing
 // that is not right, and the member that is due the partition.
-func (j kafkaJudge) judge(p groupapi.Partition, owners []string) (s Standing, why, due string) {
+func (j kafkaJudge) judge(p registry.TopicPartition, owners []string) (s Standing, why, due string) {
 	due = j.Targets[p]
 	switch {
 	case j.kind == groupkind.Share && len(owners) == 0:
@@ -204,7 +204,7 @@ func (j kafkaJudge) judge(p groupapi.Partition, owners []string) (s Standing, wh
 }
 
 // judgeByTarget judges a partition of a consumer-protocol group that has at most one owner.
-func (j kafkaJudge) judgeByTarget(p groupapi.Partition, owners []string, due string) (Standing, string) {
+func (j kafkaJudge) judgeByTarget(p registry.TopicPartition, owners []string, due string) (Standing, string) {
 	switch {
 	case len(owners) == 0 && due == "":
 		return StandingOwnerless, "not in the target yet"
@@ -218,7 +218,7 @@ func (j kafkaJudge) judgeByTarget(p groupapi.Partition, owners []string, due str
 }
 
 // whyMoving returns an empty text if the partition is at rest with its owner.
-func whyMoving(p groupapi.Partition, owner *groupapi.ClassicMember, due string) string {
+func whyMoving(p registry.TopicPartition, owner *groupapi.ClassicMember, due string) string {
 	told, away := kafkagroup.Has(owner.Revoking, p), owner.Epoch == groupapi.EpochAway
 	text := due + " waits for " + owner.ID
 	switch {

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/inspect/lag"
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
 )
 
 // A transaction ends with a marker, which takes an offset and is no record. Lag counts up to a
@@ -73,20 +74,20 @@ func sameWait(a, b *TransactionWait) bool {
 // Logs tells where logs end, and which transactions are open; *groupapi.Client is one. Where a
 // function takes one, nil means that no broker is asked.
 type Logs interface {
-	Ends(ctx context.Context, partitions []groupapi.Partition, readers func(groupapi.Partition) []int64, probes *groupapi.Probes) (groupapi.Ends, error)
+	Ends(ctx context.Context, partitions []registry.TopicPartition, readers func(registry.TopicPartition) []int64, probes *groupapi.Probes) (groupapi.Ends, error)
 	Identify(ctx context.Context, list ...*groupapi.OpenTransaction)
 }
 
 // pendingFetcher is a Topic that also knows the pending offsets.
 type pendingFetcher interface {
-	FetchPending(ctx context.Context, groups ...string) (map[string]map[groupapi.Partition]groupapi.Offset, map[string]groupapi.Pending, error)
+	FetchPending(ctx context.Context, groups ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, map[string]groupapi.Pending, error)
 }
 
 var _ pendingFetcher = (*groupapi.Client)(nil)
 
 // fetchPending omits a pending offset while the partition's owner goes on committing, because only
 // the next owner would wait for it.
-func fetchPending(ctx context.Context, topic Topic, groups ...string) (map[string]map[groupapi.Partition]groupapi.Offset, map[string]groupapi.Pending, error) {
+func fetchPending(ctx context.Context, topic Topic, groups ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, map[string]groupapi.Pending, error) {
 	f, ok := topic.(pendingFetcher)
 	if !ok {
 		found, err := topic.Fetch(ctx, groups...)
@@ -94,7 +95,7 @@ func fetchPending(ctx context.Context, topic Topic, groups ...string) (map[strin
 	}
 	found, pending, err := f.FetchPending(ctx, groups...)
 	for group, list := range pending {
-		maps.DeleteFunc(list, func(p groupapi.Partition, t *groupapi.OpenTransaction) bool {
+		maps.DeleteFunc(list, func(p registry.TopicPartition, t *groupapi.OpenTransaction) bool {
 			at := found[group][p].At
 			return at != nil && at.After(t.Since) && t.Since.Add(t.Age).Sub(*at) < lag.StallAfter
 		})
@@ -104,9 +105,9 @@ func fetchPending(ctx context.Context, topic Topic, groups ...string) (map[strin
 
 // askEnds asks for the ends of logs on behalf of groups. It identifies the old transactions, both in
 // the result and in the groups' pending offsets.
-func askEnds(ctx context.Context, logs Logs, partitions []groupapi.Partition, groups []*positions, probes *groupapi.Probes) (groupapi.Ends, error) {
-	readers := sync.OnceValue(func() map[groupapi.Partition][]int64 { return offsetsByLog(groups) })
-	ends, err := logs.Ends(ctx, partitions, func(p groupapi.Partition) []int64 { return readers()[p] }, probes)
+func askEnds(ctx context.Context, logs Logs, partitions []registry.TopicPartition, groups []*positions, probes *groupapi.Probes) (groupapi.Ends, error) {
+	readers := sync.OnceValue(func() map[registry.TopicPartition][]int64 { return offsetsByLog(groups) })
+	ends, err := logs.Ends(ctx, partitions, func(p registry.TopicPartition) []int64 { return readers()[p] }, probes)
 	var open []*groupapi.OpenTransaction
 	for _, p := range partitions {
 		if t, _ := ends.Open(p); t != nil {
@@ -122,8 +123,8 @@ func askEnds(ctx context.Context, logs Logs, partitions []groupapi.Partition, gr
 	return ends, err
 }
 
-func offsetsByLog(groups []*positions) map[groupapi.Partition][]int64 {
-	found := map[groupapi.Partition][]int64{}
+func offsetsByLog(groups []*positions) map[registry.TopicPartition][]int64 {
+	found := map[registry.TopicPartition][]int64{}
 	for _, g := range groups {
 		for _, k := range g.inRegistry {
 			if p := onBroker(k.Partition); k.Err == nil {

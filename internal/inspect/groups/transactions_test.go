@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
 )
 
 // hold gives a row the transaction of its flow.
@@ -75,18 +76,18 @@ type commitsAfter struct {
 	seconds []int32
 }
 
-func (c commitsAfter) FetchPending(context.Context, ...string) (map[string]map[groupapi.Partition]groupapi.Offset, map[string]groupapi.Pending, error) {
-	found, pending := map[groupapi.Partition]groupapi.Offset{}, groupapi.Pending{}
+func (c commitsAfter) FetchPending(context.Context, ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, map[string]groupapi.Pending, error) {
+	found, pending := map[registry.TopicPartition]groupapi.Offset{}, groupapi.Pending{}
 	for _, s := range c.seconds {
-		p := groupapi.Partition{Number: s}
+		p := registry.TopicPartition{Number: s}
 		found[p], pending[p] = groupapi.Offset{At: new(time.Unix(int64(s), 0))}, &groupapi.OpenTransaction{Since: time.Unix(0, 0), Age: 100 * time.Second}
 	}
-	return map[string]map[groupapi.Partition]groupapi.Offset{"g": found}, map[string]groupapi.Pending{"g": pending}, nil
+	return map[string]map[registry.TopicPartition]groupapi.Offset{"g": found}, map[string]groupapi.Pending{"g": pending}, nil
 }
 
 func TestOwnerThatCommitsDoesNotWait(t *testing.T) {
 	_, pending, _ := fetchPending(t.Context(), commitsAfter{seconds: []int32{-1, 60, 90}})
-	if got := pending["g"]; len(got) != 2 || got[groupapi.Partition{Number: 90}] != nil {
+	if got := pending["g"]; len(got) != 2 || got[registry.TopicPartition{Number: 90}] != nil {
 		t.Errorf("%v, want all but the partition with a commit 10 s ago", got)
 	}
 }

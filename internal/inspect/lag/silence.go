@@ -97,18 +97,14 @@ func stillBehind(stalls []Stall, s *Sample) (list []Stall) {
 	if len(stalls) == 0 {
 		return nil
 	}
-	type name struct {
-		topic  string
-		number int32
-	}
-	behind := map[name]bool{}
+	behind := map[registry.TopicPartition]bool{}
 	for i := range s.Partitions {
 		if r := &s.Partitions[i]; r.hasLag() && !r.Unsubscribed && !r.Paused {
-			behind[name{r.ID.Topic, r.ID.Number}] = true
+			behind[r.ID.TopicPartition()] = true
 		}
 	}
 	for _, stall := range stalls {
-		if stall.NeverCommitted || behind[name{stall.Topic, stall.Partition}] {
+		if stall.NeverCommitted || behind[registry.TopicPartition{Topic: stall.Topic, Number: stall.Partition}] {
 			list = append(list, stall)
 		}
 	}

@@ -43,7 +43,7 @@ func TestPageReachesItsDaemonAtTheListener(t *testing.T) {
 	brokers, err := groupapi.OpenWith(d.Dialer(), d.Address())
 	must(t, err)
 	defer brokers.Close()
-	must(t, brokers.Commit(t.Context(), "g", map[groupapi.Partition]groupapi.Offset{{Topic: "t"}: {}}))
+	must(t, brokers.Commit(t.Context(), "g", map[registry.TopicPartition]groupapi.Offset{{Topic: "t"}: {}}))
 
 	s := newSite(Sources{Observer: d.Observer(), Store: d.Registry(), Dialer: d.Dialer()})
 	if e := s.examine(t.Context()); e.Keys == 0 || !e.Healthy {

@@ -106,12 +106,6 @@ type shareCells struct {
 	Records *groupapi.ShareCounts `json:"records"` // nil if unknown
 }
 
-// partition is a partition without its home broker, which moves and stalls do not name.
-type partition struct {
-	topic  string
-	number int32
-}
-
 func (v *groupView) render(o *groups.Observation, f *frame) {
 	i := slices.IndexFunc(o.Groups, func(g *groups.Facts) bool { return g.Group == v.group })
 	if i < 0 {
@@ -162,16 +156,16 @@ func (v *groupView) head(g *groups.Facts, d *groups.Description) *groupHead {
 }
 
 func (v *groupView) members(g *groups.Facts, d *groups.Description, labels labels) []row {
-	owned, lags := map[string][]partition{}, map[string]*int64{}
+	owned, lags := map[string][]registry.TopicPartition{}, map[string]*int64{}
 	for _, p := range d.Partitions {
 		if p.Share != nil { // its lag is no single member's
 			for _, id := range p.Share.Members {
-				owned[id] = append(owned[id], partition{p.Topic, p.Partition})
+				owned[id] = append(owned[id], registry.TopicPartition{Topic: p.Topic, Number: p.Partition})
 			}
 			continue
 		}
 		id := orZero(p.Member)
-		owned[id] = append(owned[id], partition{p.Topic, p.Partition})
+		owned[id] = append(owned[id], registry.TopicPartition{Topic: p.Topic, Number: p.Partition})
 		if p.Lag != nil {
 			lags[id] = new(orZero(lags[id]) + max(*p.Lag, 0))
 		}
@@ -199,30 +193,30 @@ func (v *groupView) members(g *groups.Facts, d *groups.Description, labels label
 }
 
 func (v *groupView) partitions(g *groups.Facts, d *groups.Description, labels labels) []row {
-	stalls := map[partition]groups.Stall{}
+	stalls := map[registry.TopicPartition]groups.Stall{}
 	for _, s := range g.Stalls {
-		stalls[partition{s.Topic, s.Partition}] = s
+		stalls[registry.TopicPartition{Topic: s.Topic, Number: s.Partition}] = s
 	}
-	failed := map[partition]groups.RecordName{}
+	failed := map[registry.TopicPartition]groups.RecordName{}
 	for _, t := range g.Troubles {
 		if at := t.Record; at != nil {
-			failed[partition{at.Topic, at.Partition}] = *at
+			failed[registry.TopicPartition{Topic: at.Topic, Number: at.Partition}] = *at
 		}
 	}
-	unread := map[partition]*groups.Unread{}
+	unread := map[registry.TopicPartition]*groups.Unread{}
 	for i, u := range g.Unread {
-		unread[partition{u.Topic, u.Partition}] = &g.Unread[i]
+		unread[registry.TopicPartition{Topic: u.Topic, Number: u.Partition}] = &g.Unread[i]
 	}
 	arrivals := lastHandovers(g.Moves) // a coordinator does not say since when a member has a partition
 	var rows []row
 	for _, p := range d.Partitions {
-		if h := arrivals[partition{p.Topic, p.Partition}]; p.Since == nil && h != nil && h.To == orZero(p.Member) {
+		if h := arrivals[registry.TopicPartition{Topic: p.Topic, Number: p.Partition}]; p.Since == nil && h != nil && h.To == orZero(p.Member) {
 			p.Since = h.Resumed
 		}
 		r := partitionRow{Topic: name(p.Topic), Partition: p.Partition, Owner: labels.ofOwner(p), Offset: p.Offset, End: p.LogEnd,
 			Lag: p.Lag, Since: millis(p.Since), Problem: text(orZero(p.Why)), NeverCommitted: p.NeverCommitted(), Unsubscribed: p.Unsubscribed}
 		r.Command = v.commands.On("groups history --partition="+safetext.ShellWord(fmt.Sprint(p.Topic, "/", p.Partition)), v.group)
-		r.Unread = newUnread(unread[partition{p.Topic, p.Partition}])
+		r.Unread = newUnread(unread[registry.TopicPartition{Topic: p.Topic, Number: p.Partition}])
 		r.Slowest = g.Slowest != nil && g.Slowest.Topic == p.Topic && g.Slowest.Partition == p.Partition
 		_, r.Overtaken = slices.BinarySearch(g.Overtaken[p.Topic], p.Partition)
 		r.Failing, r.Failure = p.Failing, text(p.Failure)
@@ -235,10 +229,10 @@ func (v *groupView) partitions(g *groups.Facts, d *groups.Description, labels la
 		if t := p.Transaction; t != nil {
 			r.Waits, r.Producer, r.Overdue = millis(&t.Since), text(t.Producer()), t.Overdue()
 		}
-		if s, stalled := stalls[partition{p.Topic, p.Partition}]; stalled {
+		if s, stalled := stalls[registry.TopicPartition{Topic: p.Topic, Number: p.Partition}]; stalled {
 			r.Stalled, r.Command = millis(&s.Since), v.commands.Record(s)
 		}
-		if at, named := failed[partition{p.Topic, p.Partition}]; named {
+		if at, named := failed[registry.TopicPartition{Topic: p.Topic, Number: p.Partition}]; named {
 			r.Command = v.commands.ShareRecord(at)
 		}
 		if p.Share != nil {
@@ -272,22 +266,24 @@ func (v *groupView) addShare(r *partitionRow, p groups.Row, labels labels) {
 const maxRanges = 4
 
 // listPartitions writes sorted partitions as "orders 0–3, 7; payments 1".
-func listPartitions(list []partition) text {
+func listPartitions(list []registry.TopicPartition) text {
 	var b strings.Builder
 	i, ranges := 0, 0
-	for run := range safetext.Runs(list, func(a, b partition) bool { return b == partition{a.topic, a.number + 1} }) {
+	for run := range safetext.Runs(list, func(a, b registry.TopicPartition) bool {
+		return b == registry.TopicPartition{Topic: a.Topic, Number: a.Number + 1}
+	}) {
 		switch first := run[0]; {
 		case ranges == maxRanges:
 			return text(safetext.More(b.String(), len(list)-i))
 		case i == 0:
-			fmt.Fprintf(&b, "%s %d", first.topic, first.number)
-		case first.topic != list[i-1].topic:
-			fmt.Fprintf(&b, "; %s %d", first.topic, first.number)
+			fmt.Fprintf(&b, "%s %d", first.Topic, first.Number)
+		case first.Topic != list[i-1].Topic:
+			fmt.Fprintf(&b, "; %s %d", first.Topic, first.Number)
 		default:
-			fmt.Fprintf(&b, ", %d", first.number)
+			fmt.Fprintf(&b, ", %d", first.Number)
 		}
 		if len(run) > 1 {
-			fmt.Fprintf(&b, "–%d", run[len(run)-1].number)
+			fmt.Fprintf(&b, "–%d", run[len(run)-1].Number)
 		}
 		i, ranges = i+len(run), ranges+1
 	}

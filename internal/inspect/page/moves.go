@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/muster-io/muster/internal/inspect/groups"
+	"github.com/muster-io/muster/registry"
 )
 
 // maxHandovers is how many handovers of one move the page lists. A move of a large eager
@@ -41,9 +42,9 @@ func (v *groupView) moves(moves []groups.GroupMove, labels labels) []row {
 				r.Pause = pause
 			}
 			if i < maxHandovers {
-				list := make([]partition, len(h.Partitions))
+				list := make([]registry.TopicPartition, len(h.Partitions))
 				for i, n := range h.Partitions {
-					list[i] = partition{h.Topic, n}
+					list[i] = registry.TopicPartition{Topic: h.Topic, Number: n}
 				}
 				r.Handovers = append(r.Handovers, handoverRow{listPartitions(list), labels[h.From], labels[h.To], pause})
 			}
@@ -56,8 +57,8 @@ func (v *groupView) moves(moves []groups.GroupMove, labels labels) []row {
 }
 
 // lastHandovers returns the latest change of owner of each partition, as far as it is known.
-func lastHandovers(moves []groups.GroupMove) map[partition]*groups.Handover {
-	last := map[partition]*groups.Handover{}
+func lastHandovers(moves []groups.GroupMove) map[registry.TopicPartition]*groups.Handover {
+	last := map[registry.TopicPartition]*groups.Handover{}
 	for _, m := range moves {
 		if m.Partial {
 			clear(last)
@@ -65,7 +66,7 @@ func lastHandovers(moves []groups.GroupMove) map[partition]*groups.Handover {
 		for i, h := range m.Handovers {
 			for _, number := range h.Partitions {
 				if h.From != h.To {
-					last[partition{h.Topic, number}] = &m.Handovers[i]
+					last[registry.TopicPartition{Topic: h.Topic, Number: number}] = &m.Handovers[i]
 				}
 			}
 		}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/muster-io/muster/internal/inspect/groups"
+	"github.com/muster-io/muster/registry"
 )
 
 // Limits of the picture, which keep it cheap to draw.
@@ -35,7 +36,7 @@ type track struct {
 	Numbers text  `json:"numbers"`
 	Bars    []bar `json:"bars"`
 
-	list []partition
+	list []registry.TopicPartition
 }
 
 // A bar is one ownership without a pause.
@@ -80,18 +81,18 @@ func drawPicture(rows []groups.Row, moves []groups.GroupMove, labels labels) *pi
 
 func drawTracks(rows []groups.Row, moves []groups.GroupMove, labels labels) *picture {
 	p := &picture{Columns: []column{{}}}
-	steps := map[partition][]step{}
+	steps := map[registry.TopicPartition][]step{}
 	for _, m := range moves {
 		for i, h := range m.Handovers {
 			for _, n := range h.Partitions {
-				steps[partition{h.Topic, n}] = append(steps[partition{h.Topic, n}], step{len(p.Columns), &m.Handovers[i]})
+				steps[registry.TopicPartition{Topic: h.Topic, Number: n}] = append(steps[registry.TopicPartition{Topic: h.Topic, Number: n}], step{len(p.Columns), &m.Handovers[i]})
 			}
 		}
 		p.Columns = append(p.Columns, column{millis(&m.Time), brief(m.Cause), m.Partial})
 	}
 	tracks := map[string]int{} // indexes, by topic and bars
 	for _, r := range rows {
-		part := partition{r.Topic, r.Partition}
+		part := registry.TopicPartition{Topic: r.Topic, Number: r.Partition}
 		bars := p.drawBars(steps[part], labels.ofOwner(r), labels)
 		key := trackKey(r.Topic, bars)
 		i, ok := tracks[key]

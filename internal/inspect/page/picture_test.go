@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/inspect/groups"
+	"github.com/muster-io/muster/registry"
 )
 
 // handOver moves the partitions from first to last of topic t. A negative pause is unknown.
@@ -147,12 +148,12 @@ func TestLabelsAreShortAndDistinct(t *testing.T) {
 }
 
 func TestListPartitions(t *testing.T) {
-	list := []partition{{"a", 0}, {"a", 1}, {"a", 2}, {"a", 7}, {"b", 8}}
+	list := []registry.TopicPartition{{Topic: "a", Number: 0}, {Topic: "a", Number: 1}, {Topic: "a", Number: 2}, {Topic: "a", Number: 7}, {Topic: "b", Number: 8}}
 	if got := listPartitions(list); got != "a 0–2, 7; b 8" {
 		t.Error(got)
 	}
 	for n := range int32(10) {
-		list = append(list, partition{"c", 2 * n})
+		list = append(list, registry.TopicPartition{Topic: "c", Number: 2 * n})
 	}
 	if got := listPartitions(list); got != "a 0–2, 7; b 8; c 0 and 9 more" {
 		t.Error(got)

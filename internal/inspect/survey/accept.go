@@ -13,7 +13,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/cutover"
-	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
 )
 
 // This file implements "muster cutover accept". It identifies each finding exactly, so that accepting
@@ -110,7 +110,7 @@ func (s standing) itemsOfDroppedRecords() []string {
 	items := s.itemsOfDoubts(cutover.OutsideLog)
 	for i, r := range s.doubts().Of(cutover.OutsideLog).Ranges {
 		if !r.PastEnd { // the records before an offset past the end do not become more when the log's start moves
-			items[i] = itemUpTo(items[i], s.facts.kafka.starts[groupapi.Partition{Topic: r.Topic, Number: r.Partition}])
+			items[i] = itemUpTo(items[i], s.facts.kafka.starts[registry.TopicPartition{Topic: r.Topic, Number: r.Partition}])
 		}
 	}
 	return items

@@ -279,14 +279,14 @@ func (s subject) oldPartitionsWithoutOffset() (found cutover.Findings) {
 
 // partitionsLackingOldOffset returns the partitions for which neither the old ZooKeeper nor Kafka has an
 // offset of the group, sorted. It looks only at the topics in which the group has other offsets in ZooKeeper.
-func (s standing) partitionsLackingOldOffset() (list []groupapi.Partition) {
+func (s standing) partitionsLackingOldOffset() (list []registry.TopicPartition) {
 	topics := map[string]bool{}
 	for p := range s.old.offsets {
 		topics[p.Topic] = true
 	}
 	for _, topic := range slices.Sorted(maps.Keys(topics)) {
 		for number := range s.facts.kafka.topics[topic].partitions {
-			p := groupapi.Partition{Topic: topic, Number: number}
+			p := registry.TopicPartition{Topic: topic, Number: number}
 			_, inZooKeeper := s.old.offsets[p]
 			_, inKafka := s.inKafka()[p]
 			if !inZooKeeper && !inKafka {
@@ -374,7 +374,7 @@ func (s subject) findKafkaAhead() string {
 // isAheadByAcceptedBypass reports whether Kafka's offsets are still those at which an accepted bypass has ended.
 func (s subject) isAheadByAcceptedBypass() bool {
 	hasMoved := func(r cutover.Range) bool {
-		return s.inKafka()[groupapi.Partition{Topic: r.Topic, Number: r.Partition}] != r.To
+		return s.inKafka()[registry.TopicPartition{Topic: r.Topic, Number: r.Partition}] != r.To
 	}
 	return slices.ContainsFunc(s.row.Moves, func(m Move) bool {
 		bypassed := m.Of(cutover.NoCopy).Ranges
@@ -496,7 +496,7 @@ func (s subject) findOthersOffsets() string {
 		return ""
 	}
 	inKafka := maps.Clone(s.inKafka())
-	maps.DeleteFunc(inKafka, func(p groupapi.Partition, _ int64) bool { return s.isFormer(p.Topic) })
+	maps.DeleteFunc(inKafka, func(p registry.TopicPartition, _ int64) bool { return s.isFormer(p.Topic) })
 	if recordsAhead(inKafka, s.inRegistry()) == 0 {
 		return ""
 	}
@@ -509,9 +509,9 @@ func (s subject) findOthersOffsets() string {
 func (s subject) hasRunAtKafka() bool { return s.row.RanAtKafka }
 
 // partitionsMissingAtKafka returns the partitions that have an offset in the registry and none that the daemons report in Kafka, sorted.
-func (s subject) partitionsMissingAtKafka() []groupapi.Partition {
+func (s subject) partitionsMissingAtKafka() []registry.TopicPartition {
 	own := slices.SortedFunc(maps.Keys(s.inRegistry()), groupapi.ComparePartitions)
-	return slices.DeleteFunc(own, func(p groupapi.Partition) bool {
+	return slices.DeleteFunc(own, func(p registry.TopicPartition) bool {
 		_, has := s.inKafka()[p]
 		return has || s.isFormer(p.Topic) || s.isGone(p)
 	})

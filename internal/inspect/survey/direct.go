@@ -16,6 +16,7 @@ import (
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/kafka/upstreaminfo"
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
 )
 
 const (
@@ -224,13 +225,13 @@ func (d *direct) groupOf(in *kmsg.DescribeGroupsResponseGroup) *kafkaGroup {
 	return g
 }
 
-func (d *direct) fetchOffsets(ctx context.Context, topics map[string][]string) (map[string]map[groupapi.Partition]groupapi.Offset, error) {
+func (d *direct) fetchOffsets(ctx context.Context, topics map[string][]string) (map[string]map[registry.TopicPartition]groupapi.Offset, error) {
 	if d.fetchesAll {
 		return d.Fetch(ctx, slices.Collect(maps.Keys(topics))...)
 	}
 	// This Kafka needs the partitions in each request. Name only those of the group's topics, because
 	// d.Fetch would name all partitions of the cluster.
-	found := map[string]map[groupapi.Partition]groupapi.Offset{}
+	found := map[string]map[registry.TopicPartition]groupapi.Offset{}
 	for group, names := range topics {
 		err := d.cluster.WithCoordinator(ctx, group, client.Moving, func(b *client.Broker) (err error) {
 			found[group], err = d.fetchNamed(ctx, b, group, names)
@@ -243,21 +244,21 @@ func (d *direct) fetchOffsets(ctx context.Context, topics map[string][]string) (
 	return found, nil
 }
 
-func (d *direct) fetchNamed(ctx context.Context, b *client.Broker, group string, topics []string) (map[groupapi.Partition]groupapi.Offset, error) {
-	var partitions []client.Partition
+func (d *direct) fetchNamed(ctx context.Context, b *client.Broker, group string, topics []string) (map[registry.TopicPartition]groupapi.Offset, error) {
+	var partitions []registry.TopicPartition
 	for _, name := range topics {
 		for _, p := range d.topics[name].Partitions {
-			partitions = append(partitions, client.Partition{Topic: name, Number: p.Partition})
+			partitions = append(partitions, registry.TopicPartition{Topic: name, Number: p.Partition})
 		}
 	}
 	if len(partitions) == 0 {
 		return nil, nil
 	}
 	list, err := client.Fetch(ctx, b, group, partitions, nil)
-	found := map[groupapi.Partition]groupapi.Offset{}
+	found := map[registry.TopicPartition]groupapi.Offset{}
 	for _, f := range list {
 		if f.Err != client.ErrNoAnswer { // an old Kafka leaves a partition out of its answer if the group has no offset for it
-			found[groupapi.Partition(f.Partition)] = groupapi.Offset{Offset: f.Offset}
+			found[f.TopicPartition] = groupapi.Offset{Offset: f.Offset}
 			err = cmp.Or(err, f.Err)
 		}
 	}

@@ -10,7 +10,6 @@ import (
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/inspect/groups"
-	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -49,7 +48,7 @@ func (f *facts) standingOf(name string) standing {
 	return s
 }
 
-func (s standing) inKafka() map[groupapi.Partition]int64 { return s.facts.kafka.offsets[s.name] }
+func (s standing) inKafka() map[registry.TopicPartition]int64 { return s.facts.kafka.offsets[s.name] }
 
 func (s standing) exists() bool {
 	knownToKafka := len(s.kafka.hosts) > 0 || s.kafka.held || len(s.inKafka()) > 0
@@ -274,10 +273,10 @@ func (s standing) place(g *Group) Place {
 
 // oldPositions returns the current offsets of a group whose consumers are in the old ZooKeeper. Some
 // of these offsets may come from Kafka, because such consumers can commit to Kafka too.
-func (s standing) oldPositions() map[groupapi.Partition]int64 {
+func (s standing) oldPositions() map[registry.TopicPartition]int64 {
 	positions, elsewhere := maps.Clone(s.inKafka()), s.old.commitsElsewhere(s.now)
 	if positions == nil {
-		positions = map[groupapi.Partition]int64{}
+		positions = map[registry.TopicPartition]int64{}
 	}
 	for p, offset := range s.old.offsets {
 		if !elsewhere || offset > positions[p] {
@@ -285,7 +284,7 @@ func (s standing) oldPositions() map[groupapi.Partition]int64 {
 		}
 	}
 	topics := s.topics()
-	maps.DeleteFunc(positions, func(p groupapi.Partition, _ int64) bool {
+	maps.DeleteFunc(positions, func(p registry.TopicPartition, _ int64) bool {
 		_, read := slices.BinarySearch(topics, p.Topic)
 		return !read || s.isFormer(p.Topic)
 	})
@@ -294,7 +293,7 @@ func (s standing) oldPositions() map[groupapi.Partition]int64 {
 
 // lag returns the total number of records between the given offsets and the ends of their logs. It returns
 // nil if there are no offsets, or if the end of a log is unknown although the partition may exist.
-func (s standing) lag(positions map[groupapi.Partition]int64) (lag *int64) {
+func (s standing) lag(positions map[registry.TopicPartition]int64) (lag *int64) {
 	if len(s.old.unreadable) > 0 && !s.taken() {
 		return nil
 	}
@@ -313,7 +312,7 @@ func (s standing) lag(positions map[groupapi.Partition]int64) (lag *int64) {
 }
 
 // isGone reports whether Kafka says that it no longer has a partition.
-func (s standing) isGone(p groupapi.Partition) bool {
+func (s standing) isGone(p registry.TopicPartition) bool {
 	t, described := s.facts.kafka.topics[p.Topic]
 	return described && p.Number >= t.partitions && s.denialOf(p.Topic) == ""
 }
@@ -332,7 +331,7 @@ func (s standing) denialOf(topic string) string {
 }
 
 // recordsAhead returns by how many records the offsets in inKafka exceed the offsets in own, summed over the partitions of own.
-func recordsAhead(own, inKafka map[groupapi.Partition]int64) (records int64) {
+func recordsAhead(own, inKafka map[registry.TopicPartition]int64) (records int64) {
 	for p, offset := range own {
 		records += max(inKafka[p]-offset, 0)
 	}

@@ -33,7 +33,7 @@ type world struct{ facts }
 // A fact changes a world.
 type fact func(*world)
 
-var partition = groupapi.Partition{Topic: "t"}
+var partition = registry.TopicPartition{Topic: "t"}
 
 // The zxids of a group's life in ZooKeeper.
 const zxidJoin, zxidCommit, zxidLeave, zxidLate = 1, 2, 3, 4
@@ -50,10 +50,10 @@ func newWorld(given ...fact) *world {
 			asked:     true,
 			retention: upstreaminfo.Retention{Minutes: longRetention},
 			groups:    map[string]*kafkaGroup{"g": {described: true, hold: &groupapi.Hold{}}},
-			offsets:   map[string]map[groupapi.Partition]int64{"g": nil},
+			offsets:   map[string]map[registry.TopicPartition]int64{"g": nil},
 			topics:    map[string]kafkaTopic{"t": {partitions: 1}},
-			starts:    map[groupapi.Partition]int64{partition: 10},
-			ends:      map[groupapi.Partition]int64{partition: 100},
+			starts:    map[registry.TopicPartition]int64{partition: 10},
+			ends:      map[registry.TopicPartition]int64{partition: 100},
 		},
 	}}
 	w.estate.Sources[1], w.estate.Coordinated = "zk:2181", true
@@ -91,7 +91,7 @@ func all(given ...fact) fact {
 func oldOffset(offset int64) fact {
 	return func(w *world) {
 		g := w.inZooKeeper()
-		g.offsets = map[groupapi.Partition]int64{partition: offset}
+		g.offsets = map[registry.TopicPartition]int64{partition: offset}
 		g.written, g.writtenAt = zxidCommit, new(w.now.Add(-24*time.Hour))
 	}
 }
@@ -208,7 +208,7 @@ func returnedWithoutOffset(w *world) {
 // addedPartition gives the topic a second partition, whose log ends at end.
 func addedPartition(end int64) fact {
 	return func(w *world) {
-		added := groupapi.Partition{Topic: "t", Number: 1}
+		added := registry.TopicPartition{Topic: "t", Number: 1}
 		w.kafka.topics["t"] = kafkaTopic{partitions: 2}
 		w.kafka.starts[added] = 0
 		w.kafka.ends[added] = end
@@ -264,7 +264,7 @@ func ignored(w *world) {
 
 func kafkaOffset(offset int64) fact {
 	return func(w *world) {
-		w.kafka.offsets["g"] = map[groupapi.Partition]int64{partition: offset}
+		w.kafka.offsets["g"] = map[registry.TopicPartition]int64{partition: offset}
 		if g := w.muster["g"]; g != nil {
 			g.Description.Partitions[0].InTopic = &offset
 		}
@@ -879,14 +879,14 @@ func TestASecondLossFailsAfterAnAcceptance(t *testing.T) {
 	fourOutside := func(w *world) {
 		w.kafka.topics["t"] = kafkaTopic{partitions: 4}
 		for number := range int32(4) {
-			p := groupapi.Partition{Topic: "t", Number: number}
+			p := registry.TopicPartition{Topic: "t", Number: number}
 			w.inZooKeeper().offsets[p] = 5
 			w.kafka.starts[p] = 10
 		}
 	}
-	fourthDropsMore := func(w *world) { w.kafka.starts[groupapi.Partition{Topic: "t", Number: 3}] = 20 }
+	fourthDropsMore := func(w *world) { w.kafka.starts[registry.TopicPartition{Topic: "t", Number: 3}] = 20 }
 	otherPartitionLacksOffset := func(w *world) {
-		w.inZooKeeper().offsets = map[groupapi.Partition]int64{{Topic: "t", Number: 1}: 7}
+		w.inZooKeeper().offsets = map[registry.TopicPartition]int64{{Topic: "t", Number: 1}: 7}
 	}
 	for _, c := range []struct {
 		name           string

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/kafka/upstreaminfo"
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
 )
 
 const (
@@ -31,14 +32,14 @@ type kafkaAsker interface {
 	describeGroups(ctx context.Context, names []string) (map[string]*kafkaGroup, error)
 	// fetchOffsets returns the offsets of groups in Kafka. topics has the topics of each group, because an
 	// old Kafka returns offsets only for partitions that the request names.
-	fetchOffsets(ctx context.Context, topics map[string][]string) (map[string]map[groupapi.Partition]groupapi.Offset, error)
+	fetchOffsets(ctx context.Context, topics map[string][]string) (map[string]map[registry.TopicPartition]groupapi.Offset, error)
 	describeTopics(ctx context.Context, names []string) (map[string]kafkaTopic, error)
 	readRetention(ctx context.Context) upstreaminfo.Retention
-	ListOffsets(ctx context.Context, partitions []groupapi.Partition, timestamp int64) (map[groupapi.Partition]int64, error)
+	ListOffsets(ctx context.Context, partitions []registry.TopicPartition, timestamp int64) (map[registry.TopicPartition]int64, error)
 	Close()
 }
 
-type partitionOffsets = map[groupapi.Partition]int64
+type partitionOffsets = map[registry.TopicPartition]int64
 
 // kafkaFacts holds what the survey has learned from Kafka. What the survey could not find out is missing from the maps.
 type kafkaFacts struct {
@@ -49,9 +50,9 @@ type kafkaFacts struct {
 	retention upstreaminfo.Retention
 
 	groups       map[string]*kafkaGroup
-	offsets      map[string]map[groupapi.Partition]int64 // the offsets that Kafka has for each group, by group name
+	offsets      map[string]map[registry.TopicPartition]int64 // the offsets that Kafka has for each group, by group name
 	topics       map[string]kafkaTopic
-	starts, ends map[groupapi.Partition]int64
+	starts, ends map[registry.TopicPartition]int64
 }
 
 type kafkaGroup struct {
@@ -101,7 +102,7 @@ func (f *facts) readKafkaGroups(ctx context.Context, o Options, upstream kafkaAs
 	k.asked = true
 	k.retention = upstream.readRetention(ctx)
 	k.groups = map[string]*kafkaGroup{}
-	k.offsets = map[string]map[groupapi.Partition]int64{}
+	k.offsets = map[string]map[registry.TopicPartition]int64{}
 	names := f.names(o)
 	if len(o.Groups) == 0 {
 		listed, err := upstream.listGroups(ctx)
@@ -150,7 +151,7 @@ func (f *facts) readKafkaOffsets(ctx context.Context, upstream kafkaAsker, descr
 		return err
 	}
 	for name := range topics {
-		f.kafka.offsets[name] = make(map[groupapi.Partition]int64, len(found[name]))
+		f.kafka.offsets[name] = make(map[registry.TopicPartition]int64, len(found[name]))
 		for p, o := range found[name] {
 			if !private.IsCopy(o.Metadata, o.Offset) || f.muster != nil { // skip Muster's copies, unless the daemons have already left the copies out
 				f.kafka.offsets[name][p] = o.Offset
@@ -164,13 +165,13 @@ func (f *facts) readKafkaOffsets(ctx context.Context, upstream kafkaAsker, descr
 // It asks about each only once, however many groups read it.
 func (f *facts) readLogs(ctx context.Context, upstream kafkaAsker) {
 	k := &f.kafka
-	topics, partitions := map[string]bool{}, map[groupapi.Partition]bool{}
+	topics, partitions := map[string]bool{}, map[registry.TopicPartition]bool{}
 	for name := range k.groups {
 		s := f.standingOf(name)
 		for _, topic := range s.topics() {
 			topics[topic] = true
 		}
-		for _, offsets := range []map[groupapi.Partition]int64{s.old.offsets, s.atKafka()} {
+		for _, offsets := range []map[registry.TopicPartition]int64{s.old.offsets, s.atKafka()} {
 			for p := range offsets {
 				partitions[p] = true
 			}
@@ -186,7 +187,7 @@ func (f *facts) readLogs(ctx context.Context, upstream kafkaAsker) {
 			}
 		}
 	}
-	maps.DeleteFunc(partitions, func(p groupapi.Partition, _ bool) bool { return p.Number >= k.topics[p.Topic].partitions })
+	maps.DeleteFunc(partitions, func(p registry.TopicPartition, _ bool) bool { return p.Number >= k.topics[p.Topic].partitions })
 	list := slices.Collect(maps.Keys(partitions))
 	k.starts, err = upstream.ListOffsets(ctx, list, groupapi.Earliest)
 	f.noteGap("the starts of some logs are unknown", err)

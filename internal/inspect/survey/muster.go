@@ -150,7 +150,7 @@ func (d throughDaemons) describeGroups(ctx context.Context, names []string) (map
 	return found, client.JoinErrors(problem, err)
 }
 
-func (d throughDaemons) fetchOffsets(ctx context.Context, topics map[string][]string) (map[string]map[groupapi.Partition]groupapi.Offset, error) {
+func (d throughDaemons) fetchOffsets(ctx context.Context, topics map[string][]string) (map[string]map[registry.TopicPartition]groupapi.Offset, error) {
 	return d.Fetch(ctx, slices.Collect(maps.Keys(topics))...)
 }
 

@@ -62,12 +62,12 @@ func (s standing) leftBehind(g *Group) bool {
 }
 
 // inRegistry returns the group's offsets in the registry, leaving out the topics that were created with --no-log, and so have no records.
-func (s standing) inRegistry() map[groupapi.Partition]int64 {
-	found := map[groupapi.Partition]int64{}
+func (s standing) inRegistry() map[registry.TopicPartition]int64 {
+	found := map[registry.TopicPartition]int64{}
 	if s.here != nil {
 		for _, r := range s.here.Description.Partitions {
 			if r.InRegistry != nil && !r.NoLog {
-				found[groupapi.Partition{Topic: r.Topic, Number: r.Partition}] = *r.InRegistry
+				found[registry.TopicPartition{Topic: r.Topic, Number: r.Partition}] = *r.InRegistry
 			}
 		}
 	}
@@ -76,7 +76,7 @@ func (s standing) inRegistry() map[groupapi.Partition]int64 {
 
 // atKafka returns the offsets at which Kafka's own clients of the group would continue. The daemons do not report
 // the copies in Kafka, so the registry's offset is used for a partition that has no other offset in Kafka.
-func (s standing) atKafka() map[groupapi.Partition]int64 {
+func (s standing) atKafka() map[registry.TopicPartition]int64 {
 	if _, known := s.facts.kafka.offsets[s.name]; !known || !s.copies().Inspected {
 		return s.inKafka()
 	}

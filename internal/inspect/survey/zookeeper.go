@@ -19,7 +19,6 @@ import (
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/oldzk/extra"
 	"github.com/muster-io/muster/internal/oldzk/spout"
-	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -47,7 +46,7 @@ type oldGroup struct {
 	// membersChanged is the ZooKeeper transaction id (zxid) at which a member last joined or left the group.
 	membersChanged int64
 
-	offsets   map[groupapi.Partition]int64
+	offsets   map[registry.TopicPartition]int64
 	written   int64 // the ZooKeeper transaction id (zxid) of the newest write to any of the group's offsets
 	writtenAt *time.Time
 	owned     []string // the topics in which the group's members have ever claimed a partition
@@ -243,7 +242,7 @@ func (g *oldGroup) readOffsets(conn *oldzk.Conn, path string) ([]oldzk.Partition
 	if _, _, noBlocker := conn.Get(path + "/ids/" + cutover.BlockerID(g.name)); err == nil && noBlocker == nil {
 		err = oldzk.HideWriteBacks(conn, g.name, nodes, g.takenAt)
 	}
-	g.offsets = make(map[groupapi.Partition]int64, len(nodes))
+	g.offsets = make(map[registry.TopicPartition]int64, len(nodes))
 	for _, n := range nodes {
 		if n.Stat.Mzxid > g.written {
 			g.written, g.writtenAt = n.Stat.Mzxid, millis.Time(n.Stat.Mtime)
@@ -257,7 +256,7 @@ func (g *oldGroup) readOffsets(conn *oldzk.Conn, path string) ([]oldzk.Partition
 		case valueErr != nil:
 			g.unreadable = append(g.unreadable, fmt.Errorf("%s: %.40q is not an offset", conn.Path(n.Path), bytes.TrimSpace(n.Value)))
 		default:
-			g.offsets[groupapi.Partition{Topic: n.Topic, Number: number}] = offset
+			g.offsets[registry.TopicPartition{Topic: n.Topic, Number: number}] = offset
 		}
 	}
 	return nodes, err

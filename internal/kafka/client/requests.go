@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/registry"
 )
 
 // CommitBatch is the number of partitions per request that suits bulk commits.
@@ -25,15 +26,9 @@ const taggedVersion = 8
 // ErrNoAnswer is the error of a partition or group that is missing from a response.
 var ErrNoAnswer = errors.New("the coordinator left it out")
 
-// Partition identifies a partition.
-type Partition struct {
-	Topic  string
-	Number int32
-}
-
 // Offset is an offset to commit.
 type Offset struct {
-	Partition
+	registry.TopicPartition
 	Offset   int64
 	Epoch    int32
 	Metadata string
@@ -42,7 +37,7 @@ type Offset struct {
 
 // NewOffset returns an Offset without a leader epoch.
 func NewOffset(topic string, number int32, offset int64) Offset {
-	return Offset{Partition: Partition{topic, number}, Offset: offset, Epoch: -1}
+	return Offset{TopicPartition: registry.TopicPartition{Topic: topic, Number: number}, Offset: offset, Epoch: -1}
 }
 
 // CommitRequest is a commit that belongs to no generation of the group.
@@ -70,16 +65,16 @@ func Commit(ctx context.Context, r kmsg.Requestor, c CommitRequest) ([]error, er
 	if err != nil {
 		return nil, err
 	}
-	codes := make(map[Partition]int16, len(c.Offsets))
+	codes := make(map[registry.TopicPartition]int16, len(c.Offsets))
 	for _, t := range res.Topics {
 		for _, p := range t.Partitions {
-			codes[Partition{t.Topic, p.Partition}] = p.ErrorCode
+			codes[registry.TopicPartition{Topic: t.Topic, Number: p.Partition}] = p.ErrorCode
 		}
 	}
 	errs := make([]error, len(c.Offsets))
 	for i, o := range c.Offsets {
 		errs[i] = ErrNoAnswer
-		if code, ok := codes[o.Partition]; ok {
+		if code, ok := codes[o.TopicPartition]; ok {
 			errs[i] = kerr.ErrorForCode(code)
 		}
 	}
@@ -88,7 +83,7 @@ func Commit(ctx context.Context, r kmsg.Requestor, c CommitRequest) ([]error, er
 
 // Fetched is the coordinator's answer for one partition.
 type Fetched struct {
-	Partition
+	registry.TopicPartition
 	Offset   int64 // -1 if nothing is committed
 	Epoch    int32 // the leader epoch that was committed with it, or -1
 	Metadata string
@@ -104,15 +99,15 @@ type FetchedTopic struct {
 // FetchedGroup is the coordinator's answer for one group.
 type FetchedGroup struct {
 	Topics   []FetchedTopic
-	Unstable []Partition             // those with UNSTABLE_OFFSET_COMMIT; see Stable
-	Pending  []private.PendingOffset // see private.TagPending
+	Unstable []registry.TopicPartition // those with UNSTABLE_OFFSET_COMMIT; see Stable
+	Pending  []private.PendingOffset   // see private.TagPending
 }
 
 // Fetch returns the group's offset for each of the partitions. If tag is not nil, it
 // sets the tags of each topic, given the indexes of that topic's partitions.
-func Fetch(ctx context.Context, r kmsg.Requestor, group string, partitions []Partition, tag func(tags *kmsg.Tags, indexes []int)) ([]Fetched, error) {
+func Fetch(ctx context.Context, r kmsg.Requestor, group string, partitions []registry.TopicPartition, tag func(tags *kmsg.Tags, indexes []int)) ([]Fetched, error) {
 	var topics []kmsg.OffsetFetchRequestGroupTopic
-	for _, indexes := range byTopic(partitions, func(p Partition) string { return p.Topic }) {
+	for _, indexes := range byTopic(partitions, func(p registry.TopicPartition) string { return p.Topic }) {
 		t := kmsg.OffsetFetchRequestGroupTopic{Topic: partitions[indexes[0]].Topic}
 		for _, i := range indexes {
 			t.Partitions = append(t.Partitions, partitions[i].Number)
@@ -126,15 +121,15 @@ func Fetch(ctx context.Context, r kmsg.Requestor, group string, partitions []Par
 	if err != nil {
 		return nil, err
 	}
-	found := make(map[Partition]Fetched, len(partitions))
+	found := make(map[registry.TopicPartition]Fetched, len(partitions))
 	for _, t := range res[group].Topics {
 		for _, f := range t.Partitions {
-			found[f.Partition] = f
+			found[f.TopicPartition] = f
 		}
 	}
 	list := make([]Fetched, len(partitions))
 	for i, p := range partitions {
-		list[i] = cmp.Or(found[p], Fetched{Partition: p, Offset: -1, Epoch: -1, Err: ErrNoAnswer})
+		list[i] = cmp.Or(found[p], Fetched{TopicPartition: p, Offset: -1, Epoch: -1, Err: ErrNoAnswer})
 	}
 	return list, nil
 }
@@ -242,14 +237,14 @@ func fetchTopics(ctx context.Context, r kmsg.Requestor, groups []string, topics 
 			return nil, groupError(groups, g.Group, err)
 		}
 		list := make([]FetchedTopic, len(g.Topics))
-		var unstable []Partition
+		var unstable []registry.TopicPartition
 		for i, t := range g.Topics {
 			list[i].Tags = t.UnknownTags
 			for _, p := range t.Partitions {
-				f := Fetched{Partition{t.Topic, p.Partition}, p.Offset, p.LeaderEpoch, *cmp.Or(p.Metadata, new(string)), kerr.ErrorForCode(p.ErrorCode)}
+				f := Fetched{registry.TopicPartition{Topic: t.Topic, Number: p.Partition}, p.Offset, p.LeaderEpoch, *cmp.Or(p.Metadata, new(string)), kerr.ErrorForCode(p.ErrorCode)}
 				list[i].Partitions = append(list[i].Partitions, f)
 				if f.Err == kerr.UnstableOffsetCommit {
-					unstable = append(unstable, f.Partition)
+					unstable = append(unstable, f.TopicPartition)
 				}
 			}
 		}

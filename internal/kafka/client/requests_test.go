@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/registry"
 )
 
 // stub records a request and answers with res.
@@ -67,7 +68,7 @@ func fetchStub(groupCode, partitionCode int16) *stub {
 }
 
 func TestFetchMatchesAnswersByPartition(t *testing.T) {
-	asked := []Partition{{"a", 0}, {"b", 1}, {"a", 1}}
+	asked := []registry.TopicPartition{{Topic: "a", Number: 0}, {Topic: "b", Number: 1}, {Topic: "a", Number: 1}}
 	var tagged [][]int
 	got, err := Fetch(t.Context(), fetchStub(0, 0), "g", asked, func(_ *kmsg.Tags, indexes []int) { tagged = append(tagged, indexes) })
 	want := []Fetched{{asked[0], -1, -1, "", ErrNoAnswer}, {asked[1], -1, -1, "", ErrNoAnswer}, {asked[2], 5, 3, "", nil}}

@@ -12,8 +12,6 @@
 package consumerproto
 
 import (
-	"cmp"
-
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -26,17 +24,6 @@ type (
 	// AssignedTopic is one topic of an Assignment.
 	AssignedTopic = kmsg.ConsumerMemberAssignmentTopic
 )
-
-// Partition names a partition.
-type Partition struct {
-	Topic  string
-	Number int32
-}
-
-// Compare orders partitions by topic and number.
-func (p Partition) Compare(o Partition) int {
-	return cmp.Or(cmp.Compare(p.Topic, o.Topic), cmp.Compare(p.Number, o.Number))
-}
 
 // ParseSubscription reads a whole subscription, or a short one, which owns nothing.
 func ParseSubscription(b []byte) (s Subscription, err error) {

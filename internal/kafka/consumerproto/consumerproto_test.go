@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/registry"
 )
 
 func subscription(version int16) []byte {
@@ -164,12 +166,12 @@ func TestRandomBytes(t *testing.T) {
 	}
 }
 
-func flatten(topics []AssignedTopic) (list []Partition) {
+func flatten(topics []AssignedTopic) (list []registry.TopicPartition) {
 	for _, t := range topics {
 		for _, number := range t.Partitions {
-			list = append(list, Partition{t.Topic, number})
+			list = append(list, registry.TopicPartition{Topic: t.Topic, Number: number})
 		}
 	}
-	slices.SortFunc(list, Partition.Compare)
+	slices.SortFunc(list, registry.TopicPartition.Compare)
 	return slices.Compact(list)
 }

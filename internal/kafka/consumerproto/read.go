@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kbin"
+
+	"github.com/muster-io/muster/registry"
 )
 
 // Errors of the readers.
@@ -53,20 +55,20 @@ func (r *reader) numbers(yield func(topic string, numbers []byte) bool) {
 }
 
 // partitions returns the partitions of numbers, sorted and each once.
-func (r *reader) partitions(limit int) (list []Partition, err error) {
+func (r *reader) partitions(limit int) (list []registry.TopicPartition, err error) {
 	for topic, numbers := range r.numbers {
 		if len(numbers) > 0 && len(topic) > maxTopicName || len(numbers)/4 > limit-len(list) {
 			return nil, ErrExcessive
 		}
 		topic = strings.Clone(topic)
 		for number := range slices.Chunk(numbers, 4) {
-			list = append(list, Partition{topic, int32(binary.BigEndian.Uint32(number))})
+			list = append(list, registry.TopicPartition{Topic: topic, Number: int32(binary.BigEndian.Uint32(number))})
 		}
 	}
 	if !r.Ok() {
 		return nil, ErrMalformed
 	}
-	slices.SortFunc(list, Partition.Compare)
+	slices.SortFunc(list, registry.TopicPartition.Compare)
 	return slices.Compact(list), nil
 }
 
@@ -102,7 +104,7 @@ func AddTopics(set map[string]bool, subscription []byte, limit int) bool {
 
 // Owned returns the partitions that a subscription says its member owns, sorted and each once.
 // Version 0 and a short one name none. More than limit are ErrExcessive.
-func Owned(subscription []byte, limit int) ([]Partition, error) {
+func Owned(subscription []byte, limit int) ([]registry.TopicPartition, error) {
 	r := open(subscription)
 	if r.version < 1 || IsShort(subscription) {
 		return nil, nil
@@ -116,13 +118,13 @@ func Owned(subscription []byte, limit int) ([]Partition, error) {
 
 // Assigned returns the partitions of an assignment, sorted and each once. More than limit are
 // ErrExcessive.
-func Assigned(assignment []byte, limit int) ([]Partition, error) {
+func Assigned(assignment []byte, limit int) ([]registry.TopicPartition, error) {
 	return open(assignment).partitions(limit)
 }
 
 // Partitions is like Assigned without a limit. It also rejects a negative version, and a count of
 // topics below -1, which stands for null, so that a tool can report them.
-func Partitions(assignment []byte) ([]Partition, error) {
+func Partitions(assignment []byte) ([]registry.TopicPartition, error) {
 	r := open(assignment)
 	if r.version < 0 || r.topics < -1 {
 		return nil, ErrMalformed

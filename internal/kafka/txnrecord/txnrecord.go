@@ -8,11 +8,11 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/twmb/franz-go/pkg/kbin"
 
 	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/registry"
 )
 
 // The types of keys.
@@ -73,19 +73,8 @@ type Producer struct {
 // NoProducer returns the value that names no producer.
 func NoProducer() Producer { return Producer{-1, -1} }
 
-// Partition is a partition of a topic.
-type Partition struct {
-	Topic  string
-	Number int32
-}
-
-// Compare orders partitions by topic and number.
-func (p Partition) Compare(q Partition) int {
-	return cmp.Or(strings.Compare(p.Topic, q.Topic), cmp.Compare(p.Number, q.Number))
-}
-
 // ByTopic returns the result of topic for each run of partitions of one topic.
-func ByTopic[T any](list []Partition, topic func(name string, numbers []int32) T) (topics []T) {
+func ByTopic[T any](list []registry.TopicPartition, topic func(name string, numbers []int32) T) (topics []T) {
 	var numbers []int32
 	for i, p := range list {
 		numbers = append(numbers, p.Number)
@@ -110,7 +99,7 @@ type Transaction struct {
 	// StartedMs and UpdatedMs count from 1970. StartedMs is -1 in the state Empty.
 	StartedMs, UpdatedMs int64
 	// Partitions are those that need a marker, sorted.
-	Partitions []Partition
+	Partitions []registry.TopicPartition
 }
 
 // Key returns the key of the record.
@@ -151,10 +140,10 @@ func ReadTransaction(key, value []byte) (t Transaction, err error) {
 	topic := ""
 	for n := r.ArrayLen(); n > 0 && r.Ok(); n-- {
 		topic = cmp.Or(r.String(), topic)
-		t.Partitions = append(t.Partitions, Partition{topic, r.Int32()})
+		t.Partitions = append(t.Partitions, registry.TopicPartition{Topic: topic, Number: r.Int32()})
 	}
 	if !r.Ok() || t.State < Empty || t.State > CompleteAbort || t.Producer.ID < 0 || t.Producer.Epoch < 0 || t.Number < 0 ||
-		!slices.IsSortedFunc(t.Partitions, Partition.Compare) {
+		!slices.IsSortedFunc(t.Partitions, registry.TopicPartition.Compare) {
 		return Transaction{}, fmt.Errorf("value of transactional id %.256q: %w", t.ID, offsets.ErrMalformed)
 	}
 	return t, nil

@@ -7,12 +7,13 @@ import (
 	"testing"
 
 	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/registry"
 )
 
 // The bytes are those of stored data, and must not change.
 func TestStoredForm(t *testing.T) {
 	txn := Transaction{ID: "x", Producer: Producer{1, 2}, Previous: NoProducer(), State: PrepareAbort, Cause: ByTimeout, Number: 3, TimeoutMs: 4,
-		StartedMs: 5, UpdatedMs: 6, Partitions: []Partition{{"a", 7}, {"a", 8}, {"b", 9}}}
+		StartedMs: 5, UpdatedMs: 6, Partitions: []registry.TopicPartition{{Topic: "a", Number: 7}, {Topic: "a", Number: 8}, {Topic: "b", Number: 9}}}
 	pending := Pending{Of: offsets.Key{Group: "g", Topic: "a", Partition: 1}, ProducerID: 2, Number: 3, Overtaken: true, Commit: offsets.Value{Offset: 4, Expiry: offsets.NoExpiry}}
 	for want, got := range map[string][]byte{
 		"00c8 000178": txn.Key(),

@@ -9,7 +9,6 @@ import (
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -28,7 +27,7 @@ func OffsetStats(ctx context.Context, st registry.Store, root registry.Root, gro
 }
 
 // KeepEncodings returns the writes after which the port shows offsets as the old ZooKeeper had them.
-func KeepEncodings(ctx context.Context, st registry.Store, root registry.Root, group string, serialized map[groupapi.Partition]bool) (ops []registry.Op, _ error) {
+func KeepEncodings(ctx context.Context, st registry.Store, root registry.Root, group string, serialized map[registry.TopicPartition]bool) (ops []registry.Op, _ error) {
 	stats, err := OffsetStats(ctx, st, root, group)
 	someSerialized := slices.Contains(slices.Collect(maps.Values(serialized)), true)
 	if allPlain := len(stats) == 0 && !someSerialized; err != nil || allPlain {
@@ -41,7 +40,7 @@ func KeepEncodings(ctx context.Context, st registry.Store, root registry.Root, g
 	for _, kv := range offsets {
 		p, stat := root.Locate(kv.Key).Partition, stats[kv.Key]
 		stat.Key = keys.ZooKeeperStat(root, kv.Key)
-		want, known := serialized[groupapi.Partition{Topic: p.Topic, Number: p.Number}]
+		want, known := serialized[p.TopicPartition()]
 		unstated := someSerialized && stat.ModRevision < kv.CreateRevision
 		if known && (unstated || want != keys.IsSerialized(stat)) {
 			ops = append(ops, keys.SetSerialized(stat, want, time.Now()))

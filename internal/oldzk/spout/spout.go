@@ -301,18 +301,18 @@ func Lines(ctx context.Context, st registry.Store, root registry.Root, path, gro
 	if err != nil {
 		return nil, nil, err
 	}
-	topics, committed := keys.IndexTopics(root, records, nil), map[groupapi.Partition]bool{}
-	add := func(p groupapi.Partition, offset int64) {
+	topics, committed := keys.IndexTopics(root, records, nil), map[registry.TopicPartition]bool{}
+	add := func(p registry.TopicPartition, offset int64) {
 		committed[p] = true
 		lines = append(lines, transfer.Line{Group: group, Topic: p.Topic, Partition: p.Number, Offset: offset, Store: registry.StorageTopic, Source: "spout " + safetext.Name(s.Path)})
 	}
 	for _, n := range s.Nodes {
-		add(groupapi.Partition{Topic: n.Topic, Number: n.Partition}, n.Offset)
+		add(registry.TopicPartition{Topic: n.Topic, Number: n.Partition}, n.Offset)
 	}
-	var others []groupapi.Partition
+	var others []registry.TopicPartition
 	for _, topic := range s.Topics() {
 		for number := range topics.Logs[topic] { // the import refuses or skips a topic without logs
-			if p := (groupapi.Partition{Topic: topic, Number: number}); !committed[p] {
+			if p := (registry.TopicPartition{Topic: topic, Number: number}); !committed[p] {
 				others = append(others, p)
 			}
 		}

@@ -32,15 +32,15 @@ type World struct {
 
 	mu        sync.Mutex
 	down      bool // the brokers do not answer
-	ends      map[groupapi.Partition]int64
-	committed map[string]map[groupapi.Partition]groupapi.Offset
+	ends      map[registry.TopicPartition]int64
+	committed map[string]map[registry.TopicPartition]groupapi.Offset
 	classic   map[string]groupapi.Classic
 }
 
 // New returns an empty World.
 func New(seed uint64) *World {
 	return &World{Store: memory.New(), r: rand.New(rand.NewPCG(seed, 0)), leases: map[string]registry.LeaseID{},
-		ends: map[groupapi.Partition]int64{}, committed: map[string]map[groupapi.Partition]groupapi.Offset{}, classic: map[string]groupapi.Classic{}}
+		ends: map[registry.TopicPartition]int64{}, committed: map[string]map[registry.TopicPartition]groupapi.Offset{}, classic: map[string]groupapi.Classic{}}
 }
 
 // Groups returns the names of the groups that a World uses.
@@ -91,7 +91,7 @@ func (w *World) change() {
 			w.put(Root.Broker(p.Home), member, `{"version":1,"host":"broker.invalid","port":1,"jmx_port":-1,"timestamp":"1"}`)
 		}
 	default:
-		w.changeBrokers(group, groupapi.Partition{Topic: p.Topic, Number: p.Number})
+		w.changeBrokers(group, p.TopicPartition())
 	}
 }
 
@@ -159,7 +159,7 @@ func (w *World) write(op registry.Op) {
 	}
 }
 
-func (w *World) changeBrokers(group string, p groupapi.Partition) {
+func (w *World) changeBrokers(group string, p registry.TopicPartition) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch w.r.IntN(10) {
@@ -170,7 +170,7 @@ func (w *World) changeBrokers(group string, p groupapi.Partition) {
 		delete(w.classic, group)
 	case 2, 3:
 		if w.committed[group] == nil {
-			w.committed[group] = map[groupapi.Partition]groupapi.Offset{}
+			w.committed[group] = map[registry.TopicPartition]groupapi.Offset{}
 		}
 		w.committed[group][p] = groupapi.Offset{Offset: pick(w, w.r.Int64N(50), w.ends[p], 1<<63-1), At: pick(w, nil, new(time.Now()), new(time.UnixMilli(1<<60)))}
 	case 4:
@@ -178,8 +178,8 @@ func (w *World) changeBrokers(group string, p groupapi.Partition) {
 			ProtocolType: pick(w, "consumer", "consumer", "connect"), Assignor: pick(w, "", "range"), Generation: pick(w, nil, new(int32(3))),
 			Consumer: w.r.IntN(2) == 0, Mixed: w.r.IntN(4) == 0, Since: pick(w, time.Time{}, time.Now()), Awaited: pick(w, nil, []string{"a", "gone"})}
 		for _, id := range []string{"a", "b"}[:w.r.IntN(3)] {
-			some := func() []groupapi.Partition {
-				return pick(w, nil, []groupapi.Partition{p}, []groupapi.Partition{{Topic: "gone", Number: -1}})
+			some := func() []registry.TopicPartition {
+				return pick(w, nil, []registry.TopicPartition{p}, []registry.TopicPartition{{Topic: "gone", Number: -1}})
 			}
 			c.Members = append(c.Members, groupapi.ClassicMember{ID: id, Topics: pick(w, nil, []string{"t", "u"}), Assigned: some(), Target: some(), Revoking: some(),
 				BadAssignment: w.r.IntN(9) == 0, Epoch: pick[int32](w, 3, 2, groupapi.EpochAway), Regex: pick(w, "", "t.*")})
@@ -208,13 +208,13 @@ func (w *World) Groups(context.Context) (list []groupapi.Group, err error) {
 }
 
 // Fetch returns the offsets that groups have in the topic.
-func (w *World) Fetch(_ context.Context, groups ...string) (map[string]map[groupapi.Partition]groupapi.Offset, error) {
+func (w *World) Fetch(_ context.Context, groups ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.down {
 		return nil, errDown
 	}
-	found := map[string]map[groupapi.Partition]groupapi.Offset{}
+	found := map[string]map[registry.TopicPartition]groupapi.Offset{}
 	for _, name := range groups {
 		found[name] = maps.Clone(w.committed[name])
 	}
@@ -239,13 +239,13 @@ func (w *World) DescribeClassic(_ context.Context, groups ...string) map[string]
 }
 
 // ListOffsets returns the ends of logs, or their starts.
-func (w *World) ListOffsets(_ context.Context, partitions []groupapi.Partition, timestamp int64) (map[groupapi.Partition]int64, error) {
+func (w *World) ListOffsets(_ context.Context, partitions []registry.TopicPartition, timestamp int64) (map[registry.TopicPartition]int64, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.down {
 		return nil, errDown
 	}
-	found := map[groupapi.Partition]int64{}
+	found := map[registry.TopicPartition]int64{}
 	for _, p := range partitions {
 		found[p] = 0
 		if timestamp != groupapi.Earliest {
@@ -259,8 +259,8 @@ func (w *World) ListOffsets(_ context.Context, partitions []groupapi.Partition, 
 func (w *World) Ends(ctx context.Context, partitions []registry.Partition) map[registry.Partition]int64 {
 	found := map[registry.Partition]int64{}
 	for _, p := range partitions {
-		asked := groupapi.Partition{Topic: p.Topic, Number: p.Number}
-		if ends, err := w.ListOffsets(ctx, []groupapi.Partition{asked}, groupapi.Latest); err == nil {
+		asked := p.TopicPartition()
+		if ends, err := w.ListOffsets(ctx, []registry.TopicPartition{asked}, groupapi.Latest); err == nil {
 			found[p] = ends[asked]
 		}
 	}

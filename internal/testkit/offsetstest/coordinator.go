@@ -13,20 +13,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/registry"
 )
-
-// Partition is what a coordinator calls one.
-type Partition struct {
-	Topic  string
-	Number int32
-}
 
 // Answer is how one request is answered, in place of what it deserves.
 type Answer struct {
 	// Code, if not 0, is that of all its partitions, and nothing is done. Codes has
 	// those of single ones.
 	Code  int16
-	Codes map[Partition]int16
+	Codes map[registry.TopicPartition]int16
 	// Cut closes the connection: without a look at the request, or with Done after it has
 	// taken effect.
 	Cut, Done bool
@@ -39,8 +34,8 @@ type Answer struct {
 // asked for. It has one set of offsets.
 type Coordinator struct {
 	mu      sync.Mutex
-	table   map[Partition]int64
-	floors  map[Partition]offsets.Fence
+	table   map[registry.TopicPartition]int64
+	floors  map[registry.TopicPartition]offsets.Fence
 	scripts map[int16][]Answer
 	counts  map[int16]int // requests by key
 	dials   int
@@ -54,7 +49,7 @@ type Coordinator struct {
 
 // Committed is one partition of a commit that came.
 type Committed struct {
-	Partition
+	registry.TopicPartition
 	Offset int64
 	Member string
 	Fence  offsets.Fence // zero without one
@@ -63,7 +58,7 @@ type Committed struct {
 
 // New returns a coordinator that is reached by Dial. Close it in the end.
 func New() *Coordinator {
-	return &Coordinator{table: map[Partition]int64{}, floors: map[Partition]offsets.Fence{}, scripts: map[int16][]Answer{},
+	return &Coordinator{table: map[registry.TopicPartition]int64{}, floors: map[registry.TopicPartition]offsets.Fence{}, scripts: map[int16][]Answer{},
 		counts: map[int16]int{}, conns: map[net.Conn]struct{}{}, host: "coordinator", port: 9092}
 }
 
@@ -138,9 +133,9 @@ func (c *Coordinator) Dials() int {
 func (c *Coordinator) Set(topic string, partition int32, offset int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	delete(c.table, Partition{topic, partition})
+	delete(c.table, registry.TopicPartition{Topic: topic, Number: partition})
 	if offset != offsets.None {
-		c.table[Partition{topic, partition}] = offset
+		c.table[registry.TopicPartition{Topic: topic, Number: partition}] = offset
 	}
 }
 
@@ -148,7 +143,7 @@ func (c *Coordinator) Set(topic string, partition int32, offset int64) {
 func (c *Coordinator) Offset(topic string, partition int32) int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if offset, there := c.table[Partition{topic, partition}]; there {
+	if offset, there := c.table[registry.TopicPartition{Topic: topic, Number: partition}]; there {
 		return offset
 	}
 	return offsets.None
@@ -250,7 +245,7 @@ func (c *Coordinator) answer(req kmsg.Request, a Answer) kmsg.Response {
 	return res
 }
 
-func (a Answer) code(p Partition) int16 {
+func (a Answer) code(p registry.TopicPartition) int16 {
 	if code, there := a.Codes[p]; there {
 		return code
 	}
@@ -264,7 +259,7 @@ func (c *Coordinator) fetch(req *kmsg.OffsetFetchRequest, res *kmsg.OffsetFetchR
 			rt := kmsg.OffsetFetchResponseGroupTopic{Topic: t.Topic}
 			fences, _ := offsets.Fences(&t.UnknownTags, len(t.Partitions))
 			for i, n := range t.Partitions {
-				p := Partition{t.Topic, n}
+				p := registry.TopicPartition{Topic: t.Topic, Number: n}
 				rp := kmsg.OffsetFetchResponseGroupTopicPartition{Partition: n, Offset: offsets.None, LeaderEpoch: -1, Metadata: new(string), ErrorCode: a.code(p)}
 				if offset, there := c.table[p]; there && rp.ErrorCode == 0 {
 					rp.Offset = offset
@@ -285,8 +280,8 @@ func (c *Coordinator) commit(req *kmsg.OffsetCommitRequest, res *kmsg.OffsetComm
 		rt := kmsg.OffsetCommitResponseTopic{Topic: t.Topic}
 		for i := range t.Partitions {
 			rp := &t.Partitions[i]
-			p := Partition{t.Topic, rp.Partition}
-			came := Committed{Partition: p, Offset: rp.Offset, Member: req.MemberID, Code: a.code(p)}
+			p := registry.TopicPartition{Topic: t.Topic, Number: rp.Partition}
+			came := Committed{TopicPartition: p, Offset: rp.Offset, Member: req.MemberID, Code: a.code(p)}
 			if fences, _ := offsets.Fences(&rp.UnknownTags, 1); fences != nil {
 				came.Fence = fences[0]
 			}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
+	"github.com/muster-io/muster/registry"
 )
 
 // A classic member gives partitions up before it joins, and names in its subscription those that
@@ -15,8 +16,8 @@ const maxListed = 10 * maxMoves
 
 // holding is what a classic member's bytes say about its partitions. The lists are sorted.
 type holding struct {
-	assigned   []topicPartition // by its latest assignment
-	kept       []topicPartition // when it last joined
+	assigned   []registry.TopicPartition // by its latest assignment
+	kept       []registry.TopicPartition // when it last joined
 	unreadable bool
 }
 
@@ -35,18 +36,18 @@ func (g *group) holding(mb *member) (h holding) {
 	return h
 }
 
-func inSorted(p topicPartition, sorted []topicPartition) bool {
-	_, found := slices.BinarySearchFunc(sorted, p, topicPartition.Compare)
+func inSorted(p registry.TopicPartition, sorted []registry.TopicPartition) bool {
+	_, found := slices.BinarySearchFunc(sorted, p, registry.TopicPartition.Compare)
 	return found
 }
 
 // mustGiveBack reports whether a cooperative member's assignment lacks a partition that it kept.
 func (h holding) mustGiveBack() bool {
-	return !h.unreadable && slices.ContainsFunc(h.kept, func(p topicPartition) bool { return !inSorted(p, h.assigned) })
+	return !h.unreadable && slices.ContainsFunc(h.kept, func(p registry.TopicPartition) bool { return !inSorted(p, h.assigned) })
 }
 
 // pause notes that a member has given up what it had, except for keeps, and waits for an assignment.
-func (s *step) pause(mb *member, had holding, keeps []topicPartition, at instant) {
+func (s *step) pause(mb *member, had holding, keeps []registry.TopicPartition, at instant) {
 	if had.unreadable {
 		s.transferLog().partial = true
 	}

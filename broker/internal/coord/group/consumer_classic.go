@@ -13,6 +13,7 @@ import (
 	"github.com/muster-io/muster/internal/kafka/assignor"
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
 	"github.com/muster-io/muster/internal/kafka/grouprecord"
+	"github.com/muster-io/muster/registry"
 )
 
 // A classic member of a consumer group has a generation of its own, which is its member epoch.
@@ -69,7 +70,7 @@ func (s *step) followName(t assignor.Topic) {
 				if mb.classic != nil && c.names[p.Topic] == t.Name && p.Number < t.Partitions && c.owners[next] == nil {
 					delete(c.owners, p.partition)
 					c.owners[next], list[i].partition = mb, next
-					s.start(topicPartition{Topic: t.Name, Number: p.Number}, mb.id)
+					s.start(registry.TopicPartition{Topic: t.Name, Number: p.Number}, mb.id)
 					s.touch(grouprecord.TypeCurrent, mb.id)
 				}
 			}

@@ -9,6 +9,7 @@ import (
 	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/kafka/assignor"
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
+	"github.com/muster-io/muster/registry"
 )
 
 // In a consumer group a partition stops when its member reports it as given back or is removed,
@@ -16,22 +17,22 @@ import (
 
 // named omits the partitions of deleted topics. They have stopped with their topic, and its
 // name may belong to another one by now.
-func (c *consumerGroup) named(list []grant) (named []topicPartition) {
+func (c *consumerGroup) named(list []grant) (named []registry.TopicPartition) {
 	for _, p := range list {
 		if name := c.names[p.Topic]; name != "" && (c.subscribed[name] == 0 || c.topics[name].ID == p.Topic) {
-			named = append(named, topicPartition{Topic: name, Number: p.Number})
+			named = append(named, registry.TopicPartition{Topic: name, Number: p.Number})
 		}
 	}
 	return named
 }
 
 // heldBy returns the sorted partitions of mb, which may be nil.
-func (c *consumerGroup) heldBy(mb *consumer) []topicPartition {
+func (c *consumerGroup) heldBy(mb *consumer) []registry.TopicPartition {
 	if mb == nil {
 		return nil
 	}
 	list := c.named(slices.Collect(mb.partitions))
-	slices.SortFunc(list, topicPartition.Compare)
+	slices.SortFunc(list, registry.TopicPartition.Compare)
 	return list
 }
 
@@ -39,7 +40,7 @@ func (c *consumerGroup) heldBy(mb *consumer) []topicPartition {
 func (s *step) stopTopic(t assignor.Topic) {
 	for n := range t.Partitions {
 		if mb := s.g.consumer.owners[partition{Topic: t.ID, Number: n}]; mb != nil {
-			s.stop(topicPartition{Topic: t.Name, Number: n}, mb.id, s.now)
+			s.stop(registry.TopicPartition{Topic: t.Name, Number: n}, mb.id, s.now)
 		}
 	}
 }
@@ -63,7 +64,7 @@ func (s *step) stopReplacedTopics(sub *subscription) {
 	}
 	for _, p := range slices.SortedFunc(maps.Keys(c.owners), assignor.Compare) {
 		if replaced[p.Topic] {
-			s.stop(topicPartition{Topic: c.names[p.Topic], Number: p.Number}, c.owners[p].id, s.now)
+			s.stop(registry.TopicPartition{Topic: c.names[p.Topic], Number: p.Number}, c.owners[p].id, s.now)
 		}
 	}
 }
@@ -73,7 +74,7 @@ func (s *step) stopMissing(id string, assigned consumerproto.AssignedTopic) {
 	t, _ := s.env.Topic(assigned.Topic)
 	for _, n := range assigned.Partitions {
 		if n >= t.Partitions {
-			s.stop(topicPartition{Topic: assigned.Topic, Number: n}, id, s.now)
+			s.stop(registry.TopicPartition{Topic: assigned.Topic, Number: n}, id, s.now)
 		}
 	}
 }

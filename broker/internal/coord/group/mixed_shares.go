@@ -12,7 +12,6 @@ import (
 	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/kafka/assignor"
-	"github.com/muster-io/muster/internal/kafka/consumerproto"
 	"github.com/muster-io/muster/internal/kafka/grouprecord"
 	"github.com/muster-io/muster/registry"
 )
@@ -44,7 +43,7 @@ type StandIn struct {
 	Client registry.StandIn
 	Host   string
 	Topics []string
-	Holds  []consumerproto.Partition // it may be reading these
+	Holds  []registry.TopicPartition // it may be reading these
 }
 
 // maxStandInID keeps the owner keys of a transaction small.

@@ -6,22 +6,19 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-io/muster/internal/kafka/consumerproto"
+	"github.com/muster-io/muster/registry"
 )
 
 // A transferLog notes when partitions stop at one member and resume at the next, for the
 // group's history. It exists only in memory, while partitions move, and affects no assignment.
 type transferLog struct {
-	entry   *Rebalance                  // the latest in the history; nil if there is none to complete
-	stopped map[topicPartition]Transfer // the partitions that wait for an owner
-	done    []Transfer                  // since entry
-	resumed map[topicPartition]string   // after a restart, to the member, until they stop again
-	partial bool                        // a partition has not been noted
+	entry   *Rebalance                           // the latest in the history; nil if there is none to complete
+	stopped map[registry.TopicPartition]Transfer // the partitions that wait for an owner
+	done    []Transfer                           // since entry
+	resumed map[registry.TopicPartition]string   // after a restart, to the member, until they stop again
+	partial bool                                 // a partition has not been noted
 	bytes   int
 }
-
-// topicPartition names a partition under both protocols, so that a transferLog outlives a conversion.
-type topicPartition = consumerproto.Partition
 
 // Estimates of memory, as in limits.go.
 const (
@@ -64,12 +61,12 @@ func (s *step) admitTransfer(t Transfer) bool {
 }
 
 // stop notes that a member ceased to own p at that time, unless p has stopped already.
-func (s *step) stop(p topicPartition, from string, at instant) {
+func (s *step) stop(p registry.TopicPartition, from string, at instant) {
 	l, t := s.transferLog(), Transfer{Move: Move{Topic: p.Topic, Partition: p.Number, From: from}, Stopped: s.wallTime(at)}
 	delete(l.resumed, p)
 	if _, already := l.stopped[p]; !already && s.admitTransfer(t) {
 		if l.stopped == nil {
-			l.stopped = map[topicPartition]Transfer{}
+			l.stopped = map[registry.TopicPartition]Transfer{}
 		}
 		l.stopped[p] = t
 	}
@@ -77,7 +74,7 @@ func (s *step) stop(p topicPartition, from string, at instant) {
 
 // start notes that a member gets p now. A partial transfer log takes only partitions that it
 // has seen stop, because it cannot tell whether the others had an owner.
-func (s *step) start(p topicPartition, to string) {
+func (s *step) start(p registry.TopicPartition, to string) {
 	l := s.transferLog()
 	t, stopped := l.stopped[p]
 	t.Topic, t.Partition, t.To, t.Resumed = p.Topic, p.Number, to, s.time
@@ -149,7 +146,7 @@ func (s *step) closeTransferLog() {
 
 // addRestart adds to the history that a static member's new process, r.Member, has taken over
 // the partitions of its old one without a rebalance.
-func (s *step) addRestart(r Rebalance, from string, stopped instant, list []topicPartition) {
+func (s *step) addRestart(r Rebalance, from string, stopped instant, list []registry.TopicPartition) {
 	r.Group, r.Restart, r.Cause, r.Reason, r.Started, r.Ended = s.g.name, true, CauseRejoined, r.Member+" "+eventRestarted, s.time, s.time
 	s.addEntry(r)
 	for _, p := range list {
@@ -157,7 +154,7 @@ func (s *step) addRestart(r Rebalance, from string, stopped instant, list []topi
 		s.start(p, r.Member)
 		if l := s.g.transfers; !l.partial {
 			if l.resumed == nil {
-				l.resumed = map[topicPartition]string{}
+				l.resumed = map[registry.TopicPartition]string{}
 			}
 			l.resumed[p] = r.Member
 		}
@@ -167,10 +164,10 @@ func (s *step) addRestart(r Rebalance, from string, stopped instant, list []topi
 // stopDropped stops the partitions that a restarted member has taken over but does not have.
 // Its new subscription, or a conversion in the same step, drops them without a revocation.
 func (s *step) stopDropped() {
-	g, has := s.g, map[string][]topicPartition{}
+	g, has := s.g, map[string][]registry.TopicPartition{}
 	for p, id := range g.transfers.resumed {
 		if _, known := has[id]; !known {
-			var list []topicPartition
+			var list []registry.TopicPartition
 			if c := g.consumer; c != nil {
 				list = c.heldBy(c.member(id))
 			} else if mb := g.member(id); mb != nil {

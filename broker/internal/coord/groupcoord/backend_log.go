@@ -17,6 +17,7 @@ import (
 	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/registry"
 )
 
 // logBackend keeps the offsets in the shards' tables, and their records in the offsets topic.
@@ -145,7 +146,7 @@ func currentOffsets(all []offsets.Committed, topics api.TopicSet) []api.OffsetFe
 }
 
 func (logBackend) deleteOffsets(t *shard, group string, list []api.OffsetFetch, refused []bool) (coordinator.Result, finishDeletion) {
-	var keys []offsets.TopicPartition
+	var keys []registry.TopicPartition
 	var pending []offsets.Record
 	dropped := map[offsets.Key]bool{} // a request may repeat a partition
 	for i, f := range list {
@@ -155,7 +156,7 @@ func (logBackend) deleteOffsets(t *shard, group string, list []api.OffsetFetch, 
 		}
 		if _, committed := t.Fetch(group, f.Topic, uuid.Nil, f.Partition); committed || t.pending.Unstable(key) {
 			pending = t.pending.Drop(pending, key)
-			keys = append(keys, offsets.TopicPartition{Topic: f.Topic, Partition: f.Partition})
+			keys = append(keys, registry.TopicPartition{Topic: f.Topic, Number: f.Partition})
 			dropped[key] = true
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
 	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/registry"
 )
 
 // upstreamBackend keeps the offsets in Kafka, so the tables have none. A shard still checks members
@@ -81,7 +82,7 @@ func (b upstreamBackend) submitCommit(c *topicCommit, t *shard, now time.Time) {
 		p := &c.table.Partitions[i]
 		p.Refused = code
 		if code == offsets.CodeNone {
-			r.Offsets = append(r.Offsets, holds.Offset{Partition: holds.Partition{Topic: p.Topic, Number: p.Partition}, TopicID: p.TopicID,
+			r.Offsets = append(r.Offsets, holds.Offset{TopicPartition: registry.TopicPartition{Topic: p.Topic, Number: p.Partition}, TopicID: p.TopicID,
 				Offset: p.Offset, Epoch: p.LeaderEpoch, Metadata: p.Metadata, Expects: p.Expects, Expected: p.Expected})
 		}
 	}
@@ -102,7 +103,7 @@ func (b upstreamBackend) mayHold(group string) bool {
 type heldOffsets holds.Current
 
 func (current heldOffsets) Replaces(_ *offsets.CommitRequest, p *offsets.CommitPartition) (int64, bool) {
-	return current(holds.Partition{Topic: p.Topic, Number: p.Partition}, p.TopicID), p.Refused == offsets.CodeNone
+	return current(registry.TopicPartition{Topic: p.Topic, Number: p.Partition}, p.TopicID), p.Refused == offsets.CodeNone
 }
 
 func (current heldOffsets) MovesBack(req *offsets.CommitRequest) bool {
@@ -143,7 +144,7 @@ func (b upstreamBackend) fetch(p int32, req *api.OffsetFetchRequest) func(contex
 		f := &req.List[i]
 		topic, _ := topics.Get(f.Topic)
 		if _, exists := topic.Partition(f.Partition); exists && f.Err == nil {
-			list = append(list, holds.Offset{Partition: holds.Partition{Topic: f.Topic, Number: f.Partition}})
+			list = append(list, holds.Offset{TopicPartition: registry.TopicPartition{Topic: f.Topic, Number: f.Partition}})
 		} else if f.Err == nil {
 			// Kafka may have an offset of a partition that is not mirrored yet, so "none" could be wrong.
 			f.Err = kerr.UnknownTopicOrPartition
@@ -227,13 +228,13 @@ func fill(req *api.OffsetFetchRequest, found []holds.Offset, topics api.TopicSet
 			return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 		})
 	}
-	byPartition := make(map[holds.Partition]*holds.Offset, len(found))
+	byPartition := make(map[registry.TopicPartition]*holds.Offset, len(found))
 	for i := range found {
-		byPartition[found[i].Partition] = &found[i]
+		byPartition[found[i].TopicPartition] = &found[i]
 	}
 	for i := range req.List {
 		f := &req.List[i]
-		switch o := byPartition[holds.Partition{Topic: f.Topic, Number: f.Partition}]; {
+		switch o := byPartition[registry.TopicPartition{Topic: f.Topic, Number: f.Partition}]; {
 		case o == nil || f.Err != nil:
 		case o.Err == kerr.UnstableOffsetCommit, o.Err == kerr.TopicAuthorizationFailed && takesRefusals(req):
 			f.Err = o.Err
@@ -247,11 +248,11 @@ func fill(req *api.OffsetFetchRequest, found []holds.Offset, topics api.TopicSet
 
 func (b upstreamBackend) deleteOffsets(t *shard, group string, list []api.OffsetFetch, refused []bool) (coordinator.Result, finishDeletion) {
 	r := &holds.Request{Kind: holds.DeleteOffsets, Group: group, Shard: t.partition, Sender: holds.Tool}
-	at := map[holds.Partition]int{}
+	at := map[registry.TopicPartition]int{}
 	for i, f := range list {
-		partition := holds.Partition{Topic: f.Topic, Number: f.Partition}
+		partition := registry.TopicPartition{Topic: f.Topic, Number: f.Partition}
 		if _, again := at[partition]; !again && !refused[i] && f.Err == nil {
-			at[partition], r.Offsets = len(r.Offsets), append(r.Offsets, holds.Offset{Partition: partition})
+			at[partition], r.Offsets = len(r.Offsets), append(r.Offsets, holds.Offset{TopicPartition: partition})
 		}
 	}
 	b.holds.Submit(r)
@@ -260,7 +261,7 @@ func (b upstreamBackend) deleteOffsets(t *shard, group string, list []api.Offset
 			return foundInKafka(err)
 		}
 		for i, f := range list {
-			if n, ok := at[holds.Partition{Topic: f.Topic, Number: f.Partition}]; ok {
+			if n, ok := at[registry.TopicPartition{Topic: f.Topic, Number: f.Partition}]; ok {
 				list[i].Err = r.Offsets[n].Err
 			}
 		}

@@ -145,7 +145,7 @@ func (b upstreamBackend) coverUnreadTopics(s holds.Survey, before map[string]tim
 		var list []holds.Offset
 		for topic := range b.opts.Cluster.Snapshot().Topics.All() {
 			if subscribes(topic.Name) && !registry.InternalTopic(topic.Name) {
-				list = append(list, holds.Offset{Partition: holds.Partition{Topic: topic.Name}})
+				list = append(list, holds.Offset{TopicPartition: registry.TopicPartition{Topic: topic.Name}})
 			}
 		}
 		if _, taken := b.holds.State(name); len(list) > 0 && !taken && !b.holds.Covers(name, list) {

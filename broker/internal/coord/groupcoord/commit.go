@@ -289,22 +289,22 @@ func (c *topicCommit) partitions(yield func(assignor.Partition) bool) {
 
 // setErrors sets each partition's result. Duplicates get the result of the last one.
 func (c *topicCommit) setErrors() {
-	var last map[offsets.TopicPartition]error
+	var last map[registry.TopicPartition]error
 	stored, fenced := 0, 0
 	for i := len(c.codes) - 1; i >= 0; i-- {
 		in := &c.req.Commits[i]
 		switch code := c.codes[i]; {
 		case code == offsets.CodeSuperseded:
 			if last == nil {
-				last = map[offsets.TopicPartition]error{}
+				last = map[registry.TopicPartition]error{}
 				for j := range c.codes {
 					if c.codes[j] != offsets.CodeSuperseded {
-						last[offsets.TopicPartition{Topic: c.req.Commits[j].Topic, Partition: c.req.Commits[j].Partition}] = c.req.Commits[j].Err
+						last[registry.TopicPartition{Topic: c.req.Commits[j].Topic, Number: c.req.Commits[j].Partition}] = c.req.Commits[j].Err
 					}
 				}
 			}
 			if in.Err == nil {
-				in.Err = last[offsets.TopicPartition{Topic: in.Topic, Partition: in.Partition}]
+				in.Err = last[registry.TopicPartition{Topic: in.Topic, Number: in.Partition}]
 			}
 		case in.Err != nil:
 		case code == offsets.CodeNone:

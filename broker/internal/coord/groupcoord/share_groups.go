@@ -14,7 +14,6 @@ import (
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/broker/internal/share"
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -105,13 +104,13 @@ func (m shareGroups) AlterShareOffsets(ctx context.Context, name string, list []
 	if err := m.changeShareOffsets(ctx, name, r); err != nil {
 		return err
 	}
-	isReset := map[offsets.TopicPartition]bool{}
+	isReset := map[registry.TopicPartition]bool{}
 	for i, o := range list {
 		o.Err = r.Reset[i].Err
-		isReset[offsets.TopicPartition{Topic: o.Topic, Partition: o.Partition}] = o.Err == nil
+		isReset[registry.TopicPartition{Topic: o.Topic, Number: o.Partition}] = o.Err == nil
 	}
 	m.clearLostLogs(ctx, name, func(p registry.Partition) bool {
-		return isReset[offsets.TopicPartition{Topic: p.Topic, Partition: p.Number}]
+		return isReset[p.TopicPartition()]
 	})
 	return nil
 }

@@ -15,7 +15,7 @@ import (
 var (
 	groupKeys    = registry.Root("").Group("g")
 	firstKeyed   = registry.Partition{Topic: "t", Home: 9}
-	firstInTopic = offsets.TopicPartition{Topic: "t"}
+	firstInTopic = registry.TopicPartition{Topic: "t"}
 )
 
 // withEpoch returns a running router whose group is in a phase, and has offset 10 of epoch 3 in the registry.

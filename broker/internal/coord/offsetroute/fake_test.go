@@ -23,8 +23,8 @@ import (
 // sets what it is to report.
 type fakeTopic struct {
 	mu      sync.Mutex
-	offsets map[offsets.TopicPartition]int64
-	epochs  map[offsets.TopicPartition]int32
+	offsets map[registry.TopicPartition]int64
+	epochs  map[registry.TopicPartition]int32
 	fences  []offsets.Fence // of the commits and fetches that had one
 
 	committer offsetstore.Committer
@@ -49,8 +49,8 @@ func (f *fakeTopic) Commit(req *api.OffsetCommitRequest, accepted offsetstore.Ac
 		c := &req.Commits[i]
 		c.Err = cmp.Or(c.Err, f.refusal)
 		if c.Err == nil && f.err == nil {
-			f.offsets[offsets.TopicPartition{Topic: c.Topic, Partition: c.Partition}] = c.Offset
-			f.epochs[offsets.TopicPartition{Topic: c.Topic, Partition: c.Partition}] = c.Epoch
+			f.offsets[registry.TopicPartition{Topic: c.Topic, Number: c.Partition}] = c.Offset
+			f.epochs[registry.TopicPartition{Topic: c.Topic, Number: c.Partition}] = c.Epoch
 		}
 		if req.Fenced {
 			f.fences = append(f.fences, c.Fence)
@@ -76,15 +76,15 @@ func (f *fakeTopic) Fetch(req *api.OffsetFetchRequest) func(context.Context) err
 	defer f.mu.Unlock()
 	if req.All {
 		for p := range f.offsets {
-			req.List = append(req.List, api.OffsetFetch{Topic: p.Topic, Partition: p.Partition})
+			req.List = append(req.List, api.OffsetFetch{Topic: p.Topic, Partition: p.Number})
 		}
 	}
 	for i := range req.List {
 		one := &req.List[i]
-		if offset, ok := f.offsets[offsets.TopicPartition{Topic: one.Topic, Partition: one.Partition}]; ok {
+		if offset, ok := f.offsets[registry.TopicPartition{Topic: one.Topic, Number: one.Partition}]; ok {
 			one.Offset = offset
 		}
-		if epoch, ok := f.epochs[offsets.TopicPartition{Topic: one.Topic, Partition: one.Partition}]; ok {
+		if epoch, ok := f.epochs[registry.TopicPartition{Topic: one.Topic, Number: one.Partition}]; ok {
 			one.Epoch = epoch
 		}
 		one.Err = cmp.Or(one.Err, f.unread)
@@ -97,7 +97,7 @@ func (f *fakeTopic) Fetch(req *api.OffsetFetchRequest) func(context.Context) err
 
 func (f *fakeTopic) Delete(_ context.Context, _ string, list []api.OffsetFetch) error {
 	for _, one := range list {
-		delete(f.offsets, offsets.TopicPartition{Topic: one.Topic, Partition: one.Partition})
+		delete(f.offsets, registry.TopicPartition{Topic: one.Topic, Number: one.Partition})
 	}
 	return f.err
 }
@@ -132,7 +132,7 @@ type routed struct {
 
 // route returns a Router whose writer does not run yet.
 func route(t *testing.T) *routed {
-	r := &routed{T: t, st: memory.New(), topic: &fakeTopic{offsets: map[offsets.TopicPartition]int64{}, epochs: map[offsets.TopicPartition]int32{}}}
+	r := &routed{T: t, st: memory.New(), topic: &fakeTopic{offsets: map[registry.TopicPartition]int64{}, epochs: map[registry.TopicPartition]int32{}}}
 	metrics := prometheus.NewRegistry()
 	allGroups := follower.NewRoster(r.st, "", registry.ViewOptions{}, func(follower.Update) {})
 	r.Router = New(Options{BrokerID: 9, Topic: r.topic, Order: offsetstore.NewOrder(), Commits: offsetstore.NewCounters(metrics),

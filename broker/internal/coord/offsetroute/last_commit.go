@@ -210,7 +210,7 @@ func (r *Router) NoteExpiry(ctx context.Context, group string, expired []offsets
 	inRegistry := byPartition(keys.Parse(r.opts.Root, group, kvs).Offsets, r.opts.Cluster.Snapshot().Topics)
 	var ops []registry.Op
 	for _, c := range expired {
-		key, ok := inRegistry[offsets.TopicPartition{Topic: c.Topic, Partition: c.Partition}]
+		key, ok := inRegistry[registry.TopicPartition{Topic: c.Topic, Number: c.Partition}]
 		countsAnyway := known.phase != registry.StorageTopic && key.Record <= c.Offset
 		if ok && key.Err == nil && !countsAnyway {
 			ops = append(ops, paths.NoteExpiry(key.Partition, key.Record, c.Offset))

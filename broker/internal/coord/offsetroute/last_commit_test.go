@@ -36,7 +36,7 @@ func TestUnreadableTopicIsNotTakenForAnEmptyOne(t *testing.T) {
 			r, paths := route(t), registry.Root("").Group("g")
 			r.opts.InKafka = true
 			r.run()
-			r.topic.offsets[offsets.TopicPartition{Topic: "t"}] = 90
+			r.topic.offsets[registry.TopicPartition{Topic: "t"}] = 90
 			commit := func() error {
 				list := []api.OffsetCommit{{Topic: "t", Home: 9, Offset: 10}}
 				r.CommitToRegistry("g", list)(t.Context())

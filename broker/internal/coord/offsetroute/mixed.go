@@ -255,11 +255,11 @@ func choose(h offsetstore.Handover, k ownedKeys, inTopic api.OffsetFetch) (int64
 // startUncommitted chooses the start of the log where no store has an offset. Nobody knows where the
 // last owner began, and the next one could begin at the end.
 func (a *alignment) startUncommitted(ctx context.Context) error {
-	var missing []groupapi.Partition
+	var missing []registry.TopicPartition
 	var at []int
 	for i, h := range a.list {
 		if a.errs[i] == nil && a.chosen[i] < 0 && h.Shared && !h.InUse {
-			missing, at = append(missing, groupapi.Partition{Topic: h.Topic, Number: h.Number}), append(at, i)
+			missing, at = append(missing, registry.TopicPartition{Topic: h.Topic, Number: h.Number}), append(at, i)
 		}
 	}
 	if len(missing) == 0 {
@@ -282,7 +282,7 @@ func (a *alignment) startUncommitted(ctx context.Context) error {
 var errNoLogStart = errors.New("it has none, and its leader does not tell where the log starts")
 
 // logStarts leaves out the partitions whose leaders do not answer.
-func (r *Router) logStarts(ctx context.Context, partitions []groupapi.Partition) (map[groupapi.Partition]int64, error) {
+func (r *Router) logStarts(ctx context.Context, partitions []registry.TopicPartition) (map[registry.TopicPartition]int64, error) {
 	client, err := r.peer.open()
 	if err != nil {
 		return nil, err

@@ -18,6 +18,7 @@ import (
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/registry"
 )
 
 // peers forwards requests to the coordinator of a group. Clients of version 0 know no
@@ -109,11 +110,11 @@ func echoRequest(group string, commits []api.OffsetCommit) (req client.CommitReq
 	if s := offsetstore.SenderOf(commits); s != nil {
 		s.Forward(&req.Tags)
 	}
-	seen := map[client.Partition]bool{}
+	seen := map[registry.TopicPartition]bool{}
 	for i, c := range slices.Backward(commits) {
-		if p := (client.Partition{Topic: c.Topic, Number: c.Partition}); c.Err == nil && !seen[p] {
+		if p := (registry.TopicPartition{Topic: c.Topic, Number: c.Partition}); c.Err == nil && !seen[p] {
 			seen[p], indexes = true, append(indexes, i)
-			o := client.Offset{Partition: p, Offset: c.Offset, Epoch: c.Epoch, Metadata: c.Metadata}
+			o := client.Offset{TopicPartition: p, Offset: c.Offset, Epoch: c.Epoch, Metadata: c.Metadata}
 			if c.Expects {
 				offsets.SetExpected(&o.Tags, c.Expected)
 			}
@@ -146,9 +147,9 @@ func (p *peers) fetch(ctx context.Context, group string, list []api.OffsetFetch,
 	if err != nil {
 		return err
 	}
-	partitions := make([]client.Partition, len(list))
+	partitions := make([]registry.TopicPartition, len(list))
 	for i, f := range list {
-		partitions[i] = client.Partition{Topic: f.Topic, Number: f.Partition}
+		partitions[i] = registry.TopicPartition{Topic: f.Topic, Number: f.Partition}
 	}
 	found, err := client.Fetch(ctx, kc, group, partitions, func(tags *kmsg.Tags, indexes []int) {
 		if why == toCompare {

@@ -159,7 +159,7 @@ func (o *observation) applyKeys(ctx context.Context, g *keys.Group) error {
 	}
 	for i := range o.req.List {
 		f := &o.req.List[i]
-		p := offsets.TopicPartition{Topic: f.Topic, Partition: f.Partition}
+		p := registry.TopicPartition{Topic: f.Topic, Number: f.Partition}
 		key, hasKey := inRegistry[p]
 		agrees := key.Err == nil && key.Record == f.Offset
 		switch reset, hasReset := resets[p]; {
@@ -208,29 +208,29 @@ func applyKey(f *api.OffsetFetch, key keys.Key[int64], epoch int32, h position.H
 }
 
 // byPartition indexes the keys of the partitions that exist.
-func byPartition[T any](list []keys.Key[T], topics api.TopicSet) map[offsets.TopicPartition]keys.Key[T] {
-	index := make(map[offsets.TopicPartition]keys.Key[T], len(list))
+func byPartition[T any](list []keys.Key[T], topics api.TopicSet) map[registry.TopicPartition]keys.Key[T] {
+	index := make(map[registry.TopicPartition]keys.Key[T], len(list))
 	for _, k := range list {
 		topic, _ := topics.Get(k.Partition.Topic)
 		if info, exists := topic.Partition(k.Partition.Number); exists && info.Home == k.Partition.Home {
-			index[offsets.TopicPartition{Topic: k.Partition.Topic, Partition: k.Partition.Number}] = k
+			index[k.Partition.TopicPartition()] = k
 		}
 	}
 	return index
 }
 
 // addPartitions adds those partitions with a pending reset that the answer lacks.
-func (o *observation) addPartitions(resets map[offsets.TopicPartition]keys.Key[registry.ResetRecord], topics api.TopicSet) {
+func (o *observation) addPartitions(resets map[registry.TopicPartition]keys.Key[registry.ResetRecord], topics api.TopicSet) {
 	if len(resets) == 0 {
 		return
 	}
-	listed := make(map[offsets.TopicPartition]bool, len(o.req.List))
+	listed := make(map[registry.TopicPartition]bool, len(o.req.List))
 	for _, f := range o.req.List {
-		listed[offsets.TopicPartition{Topic: f.Topic, Partition: f.Partition}] = true
+		listed[registry.TopicPartition{Topic: f.Topic, Number: f.Partition}] = true
 	}
 	for p := range resets {
 		if topic, _ := topics.Get(p.Topic); !listed[p] {
-			o.req.List = append(o.req.List, api.OffsetFetch{Topic: p.Topic, TopicID: topic.ID, Partition: p.Partition, Offset: offsets.None, Epoch: -1})
+			o.req.List = append(o.req.List, api.OffsetFetch{Topic: p.Topic, TopicID: topic.ID, Partition: p.Number, Offset: offsets.None, Epoch: -1})
 		}
 	}
 	slices.SortFunc(o.req.List, compareFetches)

@@ -42,7 +42,7 @@ func routeWith(t *testing.T, phase string, s stores) *routed {
 		r.put(paths.Offset(first), fmt.Sprint(s.registry))
 	}
 	if s.topic != none {
-		r.topic.offsets[offsets.TopicPartition{Topic: "t"}] = s.topic
+		r.topic.offsets[registry.TopicPartition{Topic: "t"}] = s.topic
 	}
 	if phase != "" {
 		r.put(paths.Migration(), phase)
@@ -56,7 +56,7 @@ func (r *routed) stores() stores {
 	if offset, err := strconv.ParseInt(r.inRegistry(0), 10, 64); err == nil {
 		s.registry = offset
 	}
-	if offset, ok := r.topic.offsets[offsets.TopicPartition{Topic: "t"}]; ok {
+	if offset, ok := r.topic.offsets[registry.TopicPartition{Topic: "t"}]; ok {
 		s.topic = offset
 	}
 	return s

@@ -43,24 +43,24 @@ func (r *Router) Settle(ctx context.Context, group string, releasing bool) error
 // localTopic is a migrate.TimedTopic for one group that this daemon coordinates.
 type localTopic struct {
 	r     *Router
-	times map[migrate.TopicPartition]int64
+	times map[registry.TopicPartition]int64
 }
 
 var _ migrate.TimedTopic = (*localTopic)(nil)
 
 // CommittedAt returns -1 if the time is unknown.
-func (t *localTopic) CommittedAt(p migrate.TopicPartition) int64 { return t.times[p] }
+func (t *localTopic) CommittedAt(p registry.TopicPartition) int64 { return t.times[p] }
 
-func (t *localTopic) Fetch(ctx context.Context, group string) (map[migrate.TopicPartition]migrate.Value, error) {
+func (t *localTopic) Fetch(ctx context.Context, group string) (map[registry.TopicPartition]migrate.Value, error) {
 	req := &api.OffsetFetchRequest{Group: group, All: true, Peek: true}
 	if err := t.r.opts.Topic.Fetch(req)(ctx); err != nil {
 		return nil, err
 	}
-	found := make(map[migrate.TopicPartition]migrate.Value, len(req.List))
-	t.times = make(map[migrate.TopicPartition]int64, len(req.List))
+	found := make(map[registry.TopicPartition]migrate.Value, len(req.List))
+	t.times = make(map[registry.TopicPartition]int64, len(req.List))
 	for _, f := range req.List {
 		// Negative offsets stay in, because a write must name what it replaces.
-		p := migrate.TopicPartition{Topic: f.Topic, Partition: f.Partition}
+		p := registry.TopicPartition{Topic: f.Topic, Number: f.Partition}
 		found[p], t.times[p] = migrate.Value{Offset: f.Offset, Epoch: offsets.EpochOf(f.Epoch)}, f.Time
 	}
 	return found, nil

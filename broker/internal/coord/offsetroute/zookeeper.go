@@ -17,7 +17,6 @@ import (
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/offsets"
-	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -224,8 +223,8 @@ func (r *Router) insteadOfExpired(ctx context.Context, group string, p registry.
 	if _, rec, _, _ := r.opts.Root.ParseTopic(records[0]); rec.NoLog || k.written < records[0].CreateRevision {
 		return k.offset, nil
 	}
-	partition := groupapi.Partition{Topic: p.Topic, Number: p.Number}
-	starts, err := r.logStarts(ctx, []groupapi.Partition{partition})
+	partition := p.TopicPartition()
+	starts, err := r.logStarts(ctx, []registry.TopicPartition{partition})
 	start, found := starts[partition]
 	if !found {
 		return offsets.None, cmp.Or(err, errNoLogStart)

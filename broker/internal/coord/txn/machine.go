@@ -10,13 +10,14 @@ import (
 	"github.com/muster-io/muster/broker/internal/coordinator"
 	"github.com/muster-io/muster/broker/internal/partition"
 	"github.com/muster-io/muster/internal/kafka/txnrecord"
+	"github.com/muster-io/muster/registry"
 )
 
 // These types are part of the records.
 type (
 	Transaction = txnrecord.Transaction
 	Producer    = txnrecord.Producer
-	Partition   = txnrecord.Partition
+	Partition   = registry.TopicPartition
 )
 
 // Config has the settings of a Machine.

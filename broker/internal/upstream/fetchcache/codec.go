@@ -29,16 +29,16 @@ func (r *request) encode(version int16) *kmsg.FetchRequest {
 		req.IsolationLevel = 1
 	}
 	for _, w := range r.wants {
-		if n := len(req.Topics); n == 0 || req.Topics[n-1].Topic != w.topic {
-			req.Topics = append(req.Topics, kmsg.FetchRequestTopic{Topic: w.topic, TopicID: w.id})
+		if n := len(req.Topics); n == 0 || req.Topics[n-1].Topic != w.Topic {
+			req.Topics = append(req.Topics, kmsg.FetchRequestTopic{Topic: w.Topic, TopicID: w.id})
 		}
 		p := kmsg.NewFetchRequestTopicPartition()
-		p.Partition, p.CurrentLeaderEpoch, p.FetchOffset, p.PartitionMaxBytes = w.number, w.epoch, w.offset, int32(w.maxBytes)
+		p.Partition, p.CurrentLeaderEpoch, p.FetchOffset, p.PartitionMaxBytes = w.Number, w.epoch, w.offset, int32(w.maxBytes)
 		t := &req.Topics[len(req.Topics)-1]
 		t.Partitions = append(t.Partitions, p)
 	}
 	for _, w := range r.forgets {
-		req.ForgottenTopics = append(req.ForgottenTopics, kmsg.FetchRequestForgottenTopic{Topic: w.topic, TopicID: w.id, Partitions: []int32{w.number}})
+		req.ForgottenTopics = append(req.ForgottenTopics, kmsg.FetchRequestForgottenTopic{Topic: w.Topic, TopicID: w.id, Partitions: []int32{w.Number}})
 	}
 	return req
 }

@@ -40,10 +40,10 @@ type lifetime struct {
 
 // dropOldChunks applies a partition's lifetime, unless Kafka could not replace the chunks.
 func (m *machine) dropOldChunks(p *part, now time.Time) {
-	life, known := m.lifetimes[p.topic]
+	life, known := m.lifetimes[p.Topic]
 	if !known {
 		life = lifetime{age: unknownLifetime, askAt: now}
-		m.lifetimes[p.topic] = life
+		m.lifetimes[p.Topic] = life
 	}
 	m.out.askSettings = m.out.askSettings || !now.Before(life.askAt)
 	if life.age == forever || !p.failing.IsZero() {
@@ -62,7 +62,7 @@ func (m *machine) dropOldChunks(p *part, now time.Time) {
 func (m *machine) dueTopics(now time.Time) (due []string) {
 	read := map[string]bool{}
 	for key := range m.parts {
-		read[key.topic] = true
+		read[key.Topic] = true
 	}
 	maps.DeleteFunc(m.lifetimes, func(topic string, _ lifetime) bool { return !read[topic] })
 	for topic, life := range m.lifetimes {

@@ -15,6 +15,7 @@ import (
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/upstreaminfo"
+	"github.com/muster-io/muster/registry"
 )
 
 const (
@@ -141,7 +142,7 @@ func (c *conn) exchange(ctx context.Context, r *request) (head responseHead, err
 			outOfRange[w] = a
 			return nil
 		case a.err == kerr.TopicAuthorizationFailed:
-			c.windows.denials.Note(c.windows.log, "Read", w.topic)
+			c.windows.denials.Note(c.windows.log, "Read", w.Topic)
 		case a.err == nil && size > 0:
 			if err := c.receive(ctx, &d, w, a, aborted, size); err != nil {
 				return err
@@ -174,7 +175,7 @@ func (c *conn) receive(ctx context.Context, d *decoder, w *want, a *answer, abor
 	c.windows.fromKafka.Add(float64(size))
 	a.chunk, a.err = newChunk(b, w.offset, aborted)
 	if a.err != nil {
-		c.windows.log.Error("cannot read records from Kafka", "topic", w.topic, "partition", w.number, "offset", w.offset, "error", a.err)
+		c.windows.log.Error("cannot read records from Kafka", "topic", w.Topic, "partition", w.Number, "offset", w.offset, "error", a.err)
 	}
 	return nil
 }
@@ -187,8 +188,8 @@ func (c *conn) reviewLeaders(ctx context.Context, answers map[*want]*answer) {
 	defer cancel()
 	var topics []string
 	for w, a := range answers {
-		if w.offset > a.End && !slices.Contains(topics, w.topic) {
-			topics = append(topics, w.topic)
+		if w.offset > a.End && !slices.Contains(topics, w.Topic) {
+			topics = append(topics, w.Topic)
 		}
 	}
 	if len(topics) > 0 {
@@ -202,13 +203,13 @@ func (c *conn) listBounds(ctx context.Context, answers map[*want]*answer) {
 	ctx, cancel := context.WithTimeout(ctx, boundsTime)
 	defer cancel()
 	const latest, earliest = -1, -2
-	list := func(timestamp int64, isolation int8) map[name]int64 {
-		req, offsets := kmsg.NewPtrListOffsetsRequest(), map[name]int64{}
+	list := func(timestamp int64, isolation int8) map[registry.TopicPartition]int64 {
+		req, offsets := kmsg.NewPtrListOffsetsRequest(), map[registry.TopicPartition]int64{}
 		req.IsolationLevel = isolation
 		for w := range answers {
-			offsets[w.name] = -1
-			req.Topics = append(req.Topics, kmsg.ListOffsetsRequestTopic{Topic: w.topic,
-				Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Partition: w.number, CurrentLeaderEpoch: -1, Timestamp: timestamp}}})
+			offsets[w.TopicPartition] = -1
+			req.Topics = append(req.Topics, kmsg.ListOffsetsRequestTopic{Topic: w.Topic,
+				Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Partition: w.Number, CurrentLeaderEpoch: -1, Timestamp: timestamp}}})
 		}
 		resp, err := c.windows.kafka.Ask(ctx, req)
 		if err != nil {
@@ -217,7 +218,7 @@ func (c *conn) listBounds(ctx context.Context, answers map[*want]*answer) {
 		for _, t := range resp.(*kmsg.ListOffsetsResponse).Topics {
 			for _, p := range t.Partitions {
 				if p.ErrorCode == 0 {
-					offsets[name{t.Topic, p.Partition}] = p.Offset
+					offsets[registry.TopicPartition{Topic: t.Topic, Number: p.Partition}] = p.Offset
 				}
 			}
 		}
@@ -225,6 +226,6 @@ func (c *conn) listBounds(ctx context.Context, answers map[*want]*answer) {
 	}
 	starts, stables, ends := list(earliest, 0), list(latest, 1), list(latest, 0)
 	for w, a := range answers {
-		a.Bounds = Bounds{starts[w.name], stables[w.name], ends[w.name]}
+		a.Bounds = Bounds{starts[w.TopicPartition], stables[w.TopicPartition], ends[w.TopicPartition]}
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/broker/internal/upstream"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/registry"
 )
 
 const (
@@ -160,12 +161,16 @@ func (w *Windows) Stop(waiter *Waiter) {
 
 // Trimmed says that Kafka has deleted the records of a partition before start.
 func (w *Windows) Trimmed(topic string, partition int32, start int64) {
-	w.do(func(m *machine, _ time.Time) { m.trimmed(name{topic, partition}, start) })
+	w.do(func(m *machine, _ time.Time) {
+		m.trimmed(registry.TopicPartition{Topic: topic, Number: partition}, start)
+	})
 }
 
 // Listed says that Kafka has told a client that a partition's log reaches an offset.
 func (w *Windows) Listed(topic string, partition int32, end int64) {
-	w.do(func(m *machine, now time.Time) { m.listed(name{topic, partition}, end, now) })
+	w.do(func(m *machine, now time.Time) {
+		m.listed(registry.TopicPartition{Topic: topic, Number: partition}, end, now)
+	})
 }
 
 // Run fetches and converts until ctx ends, and then frees the buffer.
@@ -241,7 +246,7 @@ func (w *Windows) runConverter(ctx context.Context) {
 		w.do(func(m *machine, now time.Time) { m.converted(c, now) })
 		w.convertedBytes.Add(float64(c.end.at - c.start.at))
 		if c.err != nil {
-			w.log.Error("cannot convert records for an old client", "topic", c.job.part.topic, "partition", c.job.part.number, "offset", c.job.offset, "error", c.err)
+			w.log.Error("cannot convert records for an old client", "topic", c.job.part.Topic, "partition", c.job.part.Number, "offset", c.job.offset, "error", c.err)
 		}
 		b, err := w.allocate(ctx, len(out), len(c.aborted))
 		if err != nil {

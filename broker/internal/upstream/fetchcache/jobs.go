@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/internal/base/retrylog"
+	"github.com/muster-io/muster/registry"
 )
 
 const (
@@ -148,7 +149,7 @@ func (m *machine) endJob(j *job) {
 // noteAttempt notes what has become of an attempt to fetch a job's chunk. A nil failure is a success.
 func (m *machine) noteAttempt(j *job, failure error) {
 	j.failure = failure
-	m.out.attempts = append(m.out.attempts, attempt{retrylog.Partition("reading", j.part.topic, j.part.number).At(j.offset), failure})
+	m.out.attempts = append(m.out.attempts, attempt{retrylog.Partition("reading", j.part.Topic, j.part.Number).At(j.offset), failure})
 }
 
 // A request is a Fetch to one broker.
@@ -180,7 +181,7 @@ const (
 
 // A want is one partition of a request.
 type want struct {
-	name
+	registry.TopicPartition
 	id       uuid.UUID
 	epoch    int32
 	offset   int64
@@ -193,22 +194,22 @@ type want struct {
 }
 
 func (p *part) want(offset int64, maxBytes int) *want {
-	return &want{name: p.name, id: p.id, epoch: p.epoch, offset: offset, maxBytes: maxBytes, part: p, generation: p.generation}
+	return &want{TopicPartition: p.TopicPartition, id: p.id, epoch: p.epoch, offset: offset, maxBytes: maxBytes, part: p, generation: p.generation}
 }
 
 func (w *want) void() bool { return w.generation != w.part.generation }
 
 // An index finds the partitions of a response, which names topics either by name or by id.
 type index struct {
-	wants  map[name]*want
+	wants  map[registry.TopicPartition]*want
 	topics map[uuid.UUID]string
 }
 
-func newIndex() *index { return &index{map[name]*want{}, map[uuid.UUID]string{}} }
+func newIndex() *index { return &index{map[registry.TopicPartition]*want{}, map[uuid.UUID]string{}} }
 
 func (r *request) add(w *want) {
 	r.wants = append(r.wants, w)
-	r.index.wants[w.name], r.index.topics[w.id] = w, w.topic
+	r.index.wants[w.TopicPartition], r.index.topics[w.id] = w, w.Topic
 }
 
 // next returns the next request of a kind to a source, or nil. The driver must call finish with it.
@@ -249,7 +250,7 @@ func (m *machine) nextChunks(s *source, now time.Time) (r *request) {
 		}
 		size := min(j.chunkSize(roomy, most), allowed)
 		isFull := len(r.wants) == maxJobs || expected > 0 && expected+size > most
-		if isFull || r.index.wants[p.name] != nil || j.depth() != r.depth {
+		if isFull || r.index.wants[p.TopicPartition] != nil || j.depth() != r.depth {
 			m.kick(s) // for another connection
 			continue
 		}
@@ -296,7 +297,7 @@ func (r *request) find(a *answer) *want {
 	if a.id != uuid.Nil {
 		a.topic = r.index.topics[a.id]
 	}
-	w := r.index.wants[name{a.topic, a.number}]
+	w := r.index.wants[registry.TopicPartition{Topic: a.topic, Number: a.number}]
 	if w == nil || a.id != uuid.Nil && a.id != w.id {
 		return nil
 	}
@@ -489,7 +490,7 @@ func (m *machine) gotNothing(r *request, w *want, now time.Time) {
 	w.job.waiters.wake()
 	switch {
 	case w.refused:
-	case r.throttle > 0, m.lifetimes[w.topic].compacted: // Kafka moves no compacted log to remote storage
+	case r.throttle > 0, m.lifetimes[w.Topic].compacted: // Kafka moves no compacted log to remote storage
 		m.noteAttempt(w.job, nil)
 	default:
 		m.noteAttempt(w.job, retrylog.ErrEmpty)

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/upstream"
 	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/kafka/upstreaminfo"
+	"github.com/muster-io/muster/registry"
 )
 
 const (
@@ -45,14 +46,8 @@ type Bounds struct {
 
 var noBounds = Bounds{-1, -1, -1}
 
-// A name is a partition as requests name it.
-type name struct {
-	topic  string
-	number int32
-}
-
 type partKey struct {
-	name
+	registry.TopicPartition
 	committed bool
 }
 
@@ -157,11 +152,11 @@ func (m *machine) setRoutes(routes *upstream.Routes) {
 // so a new epoch drops them.
 func (m *machine) reroute(p *part) {
 	id, epoch := p.id, p.epoch
-	if t := m.routes.Topics[p.topic]; t != nil {
+	if t := m.routes.Topics[p.Topic]; t != nil {
 		id = t.ID
 	}
 	var to *source
-	route, err := m.routes.Route(p.topic, uuid.Nil, p.number)
+	route, err := m.routes.Route(p.Topic, uuid.Nil, p.Number)
 	if err == nil {
 		to, epoch = m.source(sourceKey{route.Leader, p.committed}), route.Epoch
 	}
@@ -199,7 +194,7 @@ func (m *machine) forget(p *part) {
 // fail notes a failure that may pass.
 func (m *machine) fail(p *part, now time.Time) {
 	p.retryAt = now.Add(tickInterval / 2) // the next tick or the one after it
-	m.out.stale = append(m.out.stale, p.topic)
+	m.out.stale = append(m.out.stale, p.Topic)
 	m.failingNow[p] = struct{}{}
 	if !p.failing.IsZero() {
 		return
@@ -211,7 +206,7 @@ func (m *machine) fail(p *part, now time.Time) {
 }
 
 // trimmed notes that a partition's records before start were deleted.
-func (m *machine) trimmed(n name, start int64) {
+func (m *machine) trimmed(n registry.TopicPartition, start int64) {
 	for _, committed := range []bool{false, true} {
 		if p := m.parts[partKey{n, committed}]; p != nil {
 			p.Start = max(p.Start, start)
@@ -222,7 +217,7 @@ func (m *machine) trimmed(n name, start int64) {
 
 // listed has readers at the end of a partition ask Kafka, if the session has yet to reach an offset.
 // The bounds stay as they are, because the offset may be that of a former leader.
-func (m *machine) listed(n name, end int64, now time.Time) {
+func (m *machine) listed(n registry.TopicPartition, end int64, now time.Time) {
 	for _, committed := range []bool{false, true} {
 		if p := m.parts[partKey{n, committed}]; p != nil && end > p.visible() {
 			p.outgrown = now
@@ -268,7 +263,7 @@ func (m *machine) tick(now time.Time) {
 // giveUp tells the readers of a partition that has failed for too long.
 func (m *machine) giveUp(p *part, now time.Time) {
 	if p.source == nil && len(p.jobs) > 0 {
-		m.out.stale = append(m.out.stale, p.topic)
+		m.out.stale = append(m.out.stale, p.Topic)
 	}
 	if now.Sub(p.failing) < failureTime {
 		return
@@ -281,7 +276,7 @@ func (m *machine) giveUp(p *part, now time.Time) {
 		if j.form == asItCame && len(j.waiters.set) > 0 {
 			j.waiters.refuse(err, noBounds)
 			if _, tooOld := errors.AsType[*upstreaminfo.VersionError](j.failure); !tooOld {
-				m.out.leaderless = append(m.out.leaderless, p.topic)
+				m.out.leaderless = append(m.out.leaderless, p.Topic)
 			}
 		}
 	}

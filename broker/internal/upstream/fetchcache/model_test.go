@@ -103,7 +103,7 @@ type modelAnswer struct {
 
 // fetch answers as Kafka does: cut at the limit, unless the first batch of the response is larger.
 func (l *modelLog) fetch(w *want, from sourceKey, room int, first bool) modelAnswer {
-	a := modelAnswer{answer: answer{id: modelID, number: w.number, Bounds: noBounds}}
+	a := modelAnswer{answer: answer{id: modelID, number: w.Number, Bounds: noBounds}}
 	switch {
 	case from.broker != l.leader:
 		a.err = kerr.NotLeaderForPartition
@@ -196,10 +196,10 @@ func (c *modelConn) send(w *world) bool {
 	}
 	c.epoch = r.epoch
 	for _, want := range r.wants {
-		c.session[want.number] = want
+		c.session[want.Number] = want
 	}
 	for _, want := range r.forgets {
-		delete(c.session, want.number)
+		delete(c.session, want.Number)
 	}
 	return true
 }
@@ -213,8 +213,8 @@ func (c *modelConn) respond(w *world) bool {
 	}
 	answers, size, failed := []modelAnswer{}, 0, false
 	for _, want := range wants {
-		a := w.logs[want.number].fetch(want, c.source.sourceKey, c.request.maxBytes-size, size == 0)
-		if l := w.logs[want.number]; l.stuck || l.cold && want != wants[0] {
+		a := w.logs[want.Number].fetch(want, c.source.sourceKey, c.request.maxBytes-size, size == 0)
+		if l := w.logs[want.Number]; l.stuck || l.cold && want != wants[0] {
 			a.records = nil
 		}
 		answers, size, failed = append(answers, a), size+len(a.records), failed || a.err != nil

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/messageset"
 	"github.com/muster-io/muster/internal/kafka/recordbatch"
+	"github.com/muster-io/muster/registry"
 )
 
 // A Query is what a reader wants of a partition.
@@ -153,7 +154,7 @@ func (m *machine) read(q *Query, now time.Time) Result {
 	if refusal != nil && w.offset == q.Offset {
 		return Result{Bounds: w.bounds, Err: refusal}
 	}
-	p := m.part(partKey{name{q.Topic, q.Partition}, q.Committed})
+	p := m.part(partKey{registry.TopicPartition{Topic: q.Topic, Number: q.Partition}, q.Committed})
 	r := Result{Next: q.Offset, Bounds: p.Bounds}
 	if q.MaxBytes <= 0 && !q.Whole {
 		return r

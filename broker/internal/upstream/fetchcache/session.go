@@ -66,7 +66,7 @@ func (m *machine) unfollow(p *part) {
 func (m *machine) leaveSession(p *part, now time.Time) {
 	if p.following {
 		p.retryAt, p.heard = now.Add(tickInterval/2), time.Time{}
-		m.out.stale = append(m.out.stale, p.topic)
+		m.out.stale = append(m.out.stale, p.Topic)
 		m.unfollow(p)
 	}
 }
@@ -111,9 +111,9 @@ func (m *machine) nextPoll(s *source, now time.Time) *request {
 		}
 	}
 	for p := range news {
-		if w := s.told.wants[p.name]; w != nil && w.part == p && (!p.following || p.source != s) {
+		if w := s.told.wants[p.TopicPartition]; w != nil && w.part == p && (!p.following || p.source != s) {
 			r.forgets = append(r.forgets, w)
-			delete(s.told.wants, p.name)
+			delete(s.told.wants, p.TopicPartition)
 		}
 	}
 	clear(s.changed)

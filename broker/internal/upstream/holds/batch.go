@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+
+	"github.com/muster-io/muster/registry"
 )
 
 // maxMerged is the number of partitions up to which commits share a request to Kafka.
@@ -53,9 +55,9 @@ func (m *machine) commitUnheld(now time.Time) action {
 // batch takes the leading requests of one kind. A heartbeat stands in for those that store nothing,
 // because a holder that has stood still may have lost the group without knowing.
 func (m *machine) batch(now time.Time) action {
-	kind, at := m.queue[0].Kind, map[Partition]int{}
+	kind, at := m.queue[0].Kind, map[registry.TopicPartition]int{}
 	var list []Offset
-	current := func(p Partition, id uuid.UUID) int64 {
+	current := func(p registry.TopicPartition, id uuid.UUID) int64 {
 		if i, ok := at[p]; ok && list[i].TopicID == id {
 			return storedOf(list[i]).offset
 		}
@@ -84,12 +86,12 @@ func (m *machine) batch(now time.Time) action {
 			}
 			o.Time, o.Lasting = now.UnixMilli(), r.Lasting
 			if o.renewsLastingMark() {
-				o.Time = m.offsets[o.Partition].time // tools must not take it for a new commit
+				o.Time = m.offsets[o.TopicPartition].time // tools must not take it for a new commit
 			}
-			if i, ok := at[o.Partition]; ok {
+			if i, ok := at[o.TopicPartition]; ok {
 				list[i] = o
 			} else {
-				at[o.Partition], list = len(list), append(list, o)
+				at[o.TopicPartition], list = len(list), append(list, o)
 			}
 		}
 	}
@@ -101,11 +103,11 @@ func (m *machine) batch(now time.Time) action {
 
 // refuseLateRenewals keeps a Renewal from overwriting a client's commit. The expected offset does not
 // suffice, because the client may have committed the same offset with its own metadata and retention.
-func (m *machine) refuseLateRenewals(r *Request, batched map[Partition]int) {
+func (m *machine) refuseLateRenewals(r *Request, batched map[registry.TopicPartition]int) {
 	for i := range r.Offsets {
 		o := &r.Offsets[i]
-		_, inBatch := batched[o.Partition]
-		if o.renewsLastingMark() && (inBatch || !m.offsets[o.Partition].marked) {
+		_, inBatch := batched[o.TopicPartition]
+		if o.renewsLastingMark() && (inBatch || !m.offsets[o.TopicPartition].marked) {
 			o.Err = ErrChanged
 		}
 	}
@@ -123,7 +125,7 @@ func decide(r *Request, current Current) bool {
 	for i := range r.Offsets {
 		o := &r.Offsets[i]
 		o.Err = nil
-		if o.Expects && current(o.Partition, o.TopicID) != o.Expected {
+		if o.Expects && current(o.TopicPartition, o.TopicID) != o.Expected {
 			o.Err = ErrChanged
 		}
 	}

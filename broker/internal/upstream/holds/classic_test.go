@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/registry"
 )
 
 // awaitedWorld returns a calm world in which a member reads, and a classic client has just joined at Kafka.
@@ -18,7 +20,7 @@ func awaitedWorld(t *testing.T) (*world, *daemon) {
 	return w, d
 }
 
-func (w *world) wantServed(kind Kind, p Partition, when string) {
+func (w *world) wantServed(kind Kind, p registry.TopicPartition, when string) {
 	w.t.Helper()
 	if err := w.ask(kind, Member, p); err != nil || !w.kafka.exclusive(p) {
 		w.failf("%s: got %v, and the instance has %v", when, err, w.kafka.owned)
@@ -29,8 +31,8 @@ func TestHoldGrowsWhileAClassicClientWaits(t *testing.T) {
 	w, _ := awaitedWorld(t)
 	w.settle(2 * heartbeatInterval)
 	w.kafka.sizes["t"]++
-	w.wantServed(Acquire, Partition{"t", 2}, "a new partition")
-	w.wantServed(Acquire, Partition{"u", 0}, "a new topic")
+	w.wantServed(Acquire, registry.TopicPartition{Topic: "t", Number: 2}, "a new partition")
+	w.wantServed(Acquire, registry.TopicPartition{Topic: "u", Number: 0}, "a new topic")
 }
 
 func TestCommitsGoOnWhileKafkaWaitsForADeadClient(t *testing.T) {

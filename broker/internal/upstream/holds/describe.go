@@ -18,6 +18,7 @@ import (
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
 	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/registry"
 )
 
 const (
@@ -328,7 +329,7 @@ func (h *Holds) Read(ctx context.Context, name string, list []Offset, stable boo
 	defer h.mu.Unlock()
 	if g := h.groups[name]; g != nil {
 		for i := range found {
-			if s, ok := g.offsets[found[i].Partition]; ok && s.offset == found[i].Offset {
+			if s, ok := g.offsets[found[i].TopicPartition]; ok && s.offset == found[i].Offset {
 				found[i].Time = s.time
 			}
 		}
@@ -360,15 +361,15 @@ func (h *Holds) offsetsOf(g *kmsg.OffsetFetchResponseGroup, list []Offset, wante
 	} else if err != nil {
 		return nil, err
 	}
-	routes, answered := h.opts.Kafka.Routes(), make(map[Partition]bool, len(list))
+	routes, answered := h.opts.Kafka.Routes(), make(map[registry.TopicPartition]bool, len(list))
 	for _, t := range g.Topics {
 		for _, p := range t.Partitions {
-			o := Offset{Partition: Partition{t.Topic, p.Partition}, Offset: p.Offset, Epoch: p.LeaderEpoch, Metadata: *cmp.Or(p.Metadata, new("")),
+			o := Offset{TopicPartition: registry.TopicPartition{Topic: t.Topic, Number: p.Partition}, Offset: p.Offset, Epoch: p.LeaderEpoch, Metadata: *cmp.Or(p.Metadata, new("")),
 				Time: -1, Err: kerr.ErrorForCode(p.ErrorCode)}
 			if known := routes.Topics[t.Topic]; known != nil {
 				o.TopicID = known.ID
 			}
-			answered[o.Partition] = true
+			answered[o.TopicPartition] = true
 			// A broker that has just started may not know a topic that the others have.
 			absent := o.Err == kerr.UnknownTopicOrPartition && o.Number >= h.partitions(t.Topic)
 			switch {
@@ -381,7 +382,7 @@ func (h *Holds) offsetsOf(g *kmsg.OffsetFetchResponseGroup, list []Offset, wante
 		}
 	}
 	for i := range list {
-		if p := list[i].Partition; !answered[p] && p.Number < h.partitions(p.Topic) {
+		if p := list[i].TopicPartition; !answered[p] && p.Number < h.partitions(p.Topic) {
 			return nil, fmt.Errorf("%s: %w", safetext.Partition(p.Topic, p.Number), client.ErrNoAnswer)
 		}
 	}

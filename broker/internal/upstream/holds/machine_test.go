@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/registry"
 )
 
 // calmWorld returns a world in which only the test acts, and the daemon that leads.
@@ -14,8 +16,8 @@ func calmWorld(t *testing.T) (*world, *daemon) {
 }
 
 // ask submits a request about one partition, and returns its error.
-func (w *world) ask(kind Kind, sender Sender, p Partition) error {
-	r := &Request{Kind: kind, Sender: sender, Offsets: []Offset{{Partition: p}}, AsOf: w.now, done: make(chan struct{})}
+func (w *world) ask(kind Kind, sender Sender, p registry.TopicPartition) error {
+	r := &Request{Kind: kind, Sender: sender, Offsets: []Offset{{TopicPartition: p}}, AsOf: w.now, done: make(chan struct{})}
 	w.daemons[w.lead].submit(r, w.now)
 	w.settle(6 * time.Second)
 	return r.Wait(w.t.Context())
@@ -30,7 +32,7 @@ func (w *world) wantHeld(after time.Duration, want bool, when string) {
 	}
 }
 
-var t0 = Partition{"t", 0}
+var t0 = registry.TopicPartition{Topic: "t", Number: 0}
 
 func TestReleaseAfterTheLastMember(t *testing.T) {
 	w, _ := calmWorld(t)
@@ -92,13 +94,13 @@ func TestCommitsThatAreTooLargeTogetherAreSentAlone(t *testing.T) {
 	}
 	var commits []*Request
 	for n := range int32(2) {
-		commits = append(commits, &Request{Kind: Commit, Offsets: []Offset{{Partition: Partition{"t", n}}}, done: make(chan struct{})})
+		commits = append(commits, &Request{Kind: Commit, Offsets: []Offset{{TopicPartition: registry.TopicPartition{Topic: "t", Number: n}}}, done: make(chan struct{})})
 		d.submit(commits[n], w.now)
 	}
 	for a := d.next(w.now); d.busy; a = d.next(w.now) {
 		var res result
 		if len(a.offsets) > 1 {
-			res.errs = map[Partition]error{t0: kerr.InvalidCommitOffsetSize, {"t", 1}: kerr.InvalidCommitOffsetSize}
+			res.errs = map[registry.TopicPartition]error{t0: kerr.InvalidCommitOffsetSize, {Topic: "t", Number: 1}: kerr.InvalidCommitOffsetSize}
 		}
 		d.finish(a, res, w.now)
 	}
@@ -127,7 +129,7 @@ func TestPartitionsOfAWaitingClientAreRefused(t *testing.T) {
 	w.ask(Acquire, Member, t0)
 	w.kafka.strangerJoins(newerStranger)
 	w.kafka.sizes["t"]++
-	if err := w.ask(Acquire, Member, Partition{"t", 2}); err != ErrTaken || d.trouble(w.now) != errDenied {
+	if err := w.ask(Acquire, Member, registry.TopicPartition{Topic: "t", Number: 2}); err != ErrTaken || d.trouble(w.now) != errDenied {
 		t.Errorf("the new partition: got %v, and the trouble %v", err, d.trouble(w.now))
 	}
 	w.lead = 1
@@ -199,7 +201,7 @@ func TestRefusalIsKeptBetweenTheCommitsOfAnOutsider(t *testing.T) {
 	w, d := calmWorld(t)
 	for tick := range 300 {
 		if tick < 200 && tick%20 == 0 {
-			d.submit(&Request{Kind: Commit, Offsets: []Offset{{Partition: t0}}, done: make(chan struct{})}, w.now)
+			d.submit(&Request{Kind: Commit, Offsets: []Offset{{TopicPartition: t0}}, done: make(chan struct{})}, w.now)
 		}
 		for a := d.next(w.now); d.busy; a = d.next(w.now) {
 			var res result
@@ -320,7 +322,7 @@ func TestTakeOverOfAHiddenGroupClaimsTheTopicsOfTheMembers(t *testing.T) {
 	if err := w.ask(Acquire, Member, t0); err != nil || !w.kafka.exclusive(t0) || w.daemons[1].mustStopMembers() {
 		t.Errorf("got %v, and the instance has %v", err, w.kafka.owned)
 	}
-	if err := w.ask(Acquire, Member, Partition{"u", 0}); err != ErrTaken {
+	if err := w.ask(Acquire, Member, registry.TopicPartition{Topic: "u", Number: 0}); err != ErrTaken {
 		t.Errorf("a topic of the waiting client: got %v", err)
 	}
 }

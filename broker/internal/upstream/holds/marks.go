@@ -142,13 +142,13 @@ func (h *Holds) readMark(o Offset, routes *upstream.Routes) Offset {
 // that commit with ErrChanged if a client has committed since o was read, even the same offset.
 func Renewal(o Offset) Offset {
 	renewal := Offset{
-		Partition: o.Partition,
-		Offset:    o.Offset,
-		Epoch:     -1,
-		Lasting:   true,
-		Copy:      o.Copy,
-		Expects:   true,
-		Expected:  storedOf(o).offset,
+		TopicPartition: o.TopicPartition,
+		Offset:         o.Offset,
+		Epoch:          -1,
+		Lasting:        true,
+		Copy:           o.Copy,
+		Expects:        true,
+		Expected:       storedOf(o).offset,
 	}
 	if !o.Copy {
 		renewal.Metadata = private.EncodeMark(private.LastingMark(o.Offset))

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/upstream"
 	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/registry"
 )
 
 func TestMarkCarriesTheEpochOnceAllDaemonsReadIt(t *testing.T) {
@@ -55,7 +56,7 @@ func routesOf(id uuid.UUID, leaderEpoch int32) *upstream.Routes {
 }
 
 func markedOffset(id uuid.UUID, metadata string) Offset {
-	return Offset{Partition: Partition{Topic: "t"}, TopicID: id, Offset: 50, Epoch: -1, Metadata: metadata}
+	return Offset{TopicPartition: registry.TopicPartition{Topic: "t"}, TopicID: id, Offset: 50, Epoch: -1, Metadata: metadata}
 }
 
 // A mirror drops the epoch of a group's offset, but keeps the metadata.

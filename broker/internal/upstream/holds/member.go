@@ -17,6 +17,7 @@ import (
 	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
+	"github.com/muster-io/muster/registry"
 )
 
 const (
@@ -235,13 +236,13 @@ func (h *Holds) heartbeat(ctx context.Context, g *group, a action) error {
 }
 
 // commit returns the errors of single partitions, or one about the group.
-func (h *Holds) commit(ctx context.Context, g *group, a action) (map[Partition]error, error) {
+func (h *Holds) commit(ctx context.Context, g *group, a action) (map[registry.TopicPartition]error, error) {
 	req := kmsg.NewPtrOffsetCommitRequest()
 	req.Group, req.Generation = g.name, -1
 	if a.member != "" {
 		req.MemberID, req.Generation, req.InstanceID = a.member, a.generation, new(h.instance())
 	}
-	errs, at := make(map[Partition]error, len(a.offsets)), map[string]int{}
+	errs, at := make(map[registry.TopicPartition]error, len(a.offsets)), map[string]int{}
 	for i := range a.offsets {
 		o := &a.offsets[i]
 		n, ok := at[o.Topic]
@@ -250,7 +251,7 @@ func (h *Holds) commit(ctx context.Context, g *group, a action) (map[Partition]e
 			at[o.Topic] = n
 		}
 		t := &req.Topics[n]
-		errs[o.Partition] = errLeftOut
+		errs[o.TopicPartition] = errLeftOut
 		t.Partitions = append(t.Partitions, kmsg.OffsetCommitRequestTopicPartition{Partition: o.Number, Offset: o.Offset, LeaderEpoch: o.Epoch, Metadata: &o.Metadata})
 	}
 	resp, err := h.sendCommit(ctx, g, req, a.offsets[0].Lasting)
@@ -261,7 +262,7 @@ func (h *Holds) commit(ctx context.Context, g *group, a action) (map[Partition]e
 		for _, p := range t.Partitions {
 			switch err := kerr.ErrorForCode(p.ErrorCode); err {
 			case nil, kerr.UnknownTopicOrPartition, kerr.TopicAuthorizationFailed, kerr.OffsetMetadataTooLarge, kerr.InvalidCommitOffsetSize:
-				errs[Partition{t.Topic, p.Partition}] = err
+				errs[registry.TopicPartition{Topic: t.Topic, Number: p.Partition}] = err
 			default:
 				return nil, err
 			}
@@ -299,12 +300,12 @@ func (h *Holds) evict(ctx context.Context, g *group, members []string) error {
 	return kerr.ErrorForCode(resp.ErrorCode)
 }
 
-func (h *Holds) deleteOffsets(ctx context.Context, name string, list []Offset) (map[Partition]error, error) {
-	req, errs := &kmsg.OffsetDeleteRequest{Group: name}, make(map[Partition]error, len(list))
+func (h *Holds) deleteOffsets(ctx context.Context, name string, list []Offset) (map[registry.TopicPartition]error, error) {
+	req, errs := &kmsg.OffsetDeleteRequest{Group: name}, make(map[registry.TopicPartition]error, len(list))
 	for topic, numbers := range byTopic(list) {
 		t := kmsg.OffsetDeleteRequestTopic{Topic: topic}
 		for _, n := range numbers {
-			t.Partitions, errs[Partition{topic, n}] = append(t.Partitions, kmsg.OffsetDeleteRequestTopicPartition{Partition: n}), errLeftOut
+			t.Partitions, errs[registry.TopicPartition{Topic: topic, Number: n}] = append(t.Partitions, kmsg.OffsetDeleteRequestTopicPartition{Partition: n}), errLeftOut
 		}
 		req.Topics = append(req.Topics, t)
 	}
@@ -314,7 +315,7 @@ func (h *Holds) deleteOffsets(ctx context.Context, name string, list []Offset) (
 	}
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			errs[Partition{t.Topic, p.Partition}] = kerr.ErrorForCode(p.ErrorCode)
+			errs[registry.TopicPartition{Topic: t.Topic, Number: p.Partition}] = kerr.ErrorForCode(p.ErrorCode)
 		}
 	}
 	return errs, kerr.ErrorForCode(resp.ErrorCode)

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/registry"
 )
 
 // stranger is the protocol of the client that uses the group at Kafka itself.
@@ -25,7 +26,7 @@ const (
 // modelGroup is a group as Kafka 4.4 keeps it, with the daemons' instance and at most one other client.
 type modelGroup struct {
 	sizes   topicSizes // of the topics
-	offsets map[Partition]int64
+	offsets map[registry.TopicPartition]int64
 
 	member      string // of the instance
 	generation  int32
@@ -83,7 +84,7 @@ func (k *modelGroup) remove() {
 func (k *modelGroup) beginRebalance() { k.rebalancing, k.syncing = k.member != "", false }
 
 // exclusive reports whether only the instance can read a partition.
-func (k *modelGroup) exclusive(p Partition) bool {
+func (k *modelGroup) exclusive(p registry.TopicPartition) bool {
 	first, has := k.reads[p.Topic]
 	return p.Number < k.owned[p.Topic] && (!has || p.Number < first)
 }
@@ -135,7 +136,7 @@ func (k *modelGroup) perform(a action, now time.Time) (res result) {
 		return k.join(a, now)
 	case read:
 		for p, offset := range k.offsets {
-			res.offsets = append(res.offsets, Offset{Partition: p, Offset: offset})
+			res.offsets = append(res.offsets, Offset{TopicPartition: p, Offset: offset})
 		}
 	case heartbeat:
 		if res.err = k.identify(a, now); res.err == nil && k.rebalancing {
@@ -150,7 +151,7 @@ func (k *modelGroup) perform(a action, now time.Time) (res result) {
 		}
 		for _, o := range a.offsets {
 			if res.err == nil {
-				k.offsets[o.Partition] = o.Offset
+				k.offsets[o.TopicPartition] = o.Offset
 			}
 		}
 	case leave:
@@ -164,12 +165,12 @@ func (k *modelGroup) perform(a action, now time.Time) (res result) {
 			k.strangerJoins(classicStranger)
 		}
 	case deleteOffsets:
-		res.errs = map[Partition]error{}
+		res.errs = map[registry.TopicPartition]error{}
 		for _, o := range a.offsets {
 			if k.stranger != noStranger || slices.Contains(k.subscribed, o.Topic) {
-				res.errs[o.Partition] = kerr.GroupSubscribedToTopic
+				res.errs[o.TopicPartition] = kerr.GroupSubscribedToTopic
 			} else {
-				delete(k.offsets, o.Partition)
+				delete(k.offsets, o.TopicPartition)
 			}
 		}
 	case deleteGroup:

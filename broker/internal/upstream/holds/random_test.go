@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/upstream"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/registry"
 )
 
 // world has two daemons that coordinate one group in turns, their clients, and Kafka.
@@ -35,8 +36,8 @@ type world struct {
 	pending    []*sentRequest
 	commits    int64 // counts the commits, each of which has its number as its offset
 	// settled has, by partition, the last commit that a client knows to be over.
-	settled map[Partition]int64
-	highest map[Partition]int64 // of the commits that Kafka has had
+	settled map[registry.TopicPartition]int64
+	highest map[registry.TopicPartition]int64 // of the commits that Kafka has had
 	counts  map[string]int
 	// merged has the commits that were sent in a batch with the one that they expect. If the outcome is
 	// unknown, both count as stored, even if only the later one is sent again.
@@ -80,7 +81,7 @@ func (w *world) often(n int) bool { return !w.calm && w.rand.IntN(n) == 0 }
 
 func newWorld(t *testing.T, seed uint64, counts map[string]int) *world {
 	w := &world{t: t, seed: seed, rand: rand.New(rand.NewPCG(seed, 0)), now: time.Unix(0, 0), counts: counts,
-		kafka: modelGroup{session: sessionTimeout, sizes: topicSizes{"t": 2, "u": 1}, offsets: map[Partition]int64{}}, settled: map[Partition]int64{}, highest: map[Partition]int64{}}
+		kafka: modelGroup{session: sessionTimeout, sizes: topicSizes{"t": 2, "u": 1}, offsets: map[registry.TopicPartition]int64{}}, settled: map[registry.TopicPartition]int64{}, highest: map[registry.TopicPartition]int64{}}
 	for i := range w.daemons {
 		w.daemons[i] = &daemon{machine: w.newMachine(), leads: i == 0}
 	}
@@ -148,7 +149,7 @@ func (w *world) disturb() {
 	case w.often(1000):
 		k.sizes["t"]++
 	case w.often(20) && k.stranger != noStranger && k.member == "":
-		k.offsets[Partition{"t", 0}] = -2 - w.rand.Int64N(1000)
+		k.offsets[registry.TopicPartition{Topic: "t", Number: 0}] = -2 - w.rand.Int64N(1000)
 	case len(w.late) > 0 && w.often(20):
 		w.logf("late:")
 		w.perform(w.late[0])
@@ -163,7 +164,7 @@ func (w *world) disturb() {
 // send submits a client's request.
 func (w *world) send(i int) {
 	topic := []string{"t", "t", "u"}[w.rand.IntN(3)]
-	o := Offset{Partition: Partition{topic, w.rand.Int32N(w.kafka.sizes[topic])}}
+	o := Offset{TopicPartition: registry.TopicPartition{Topic: topic, Number: w.rand.Int32N(w.kafka.sizes[topic])}}
 	r := &Request{Kind: []Kind{Acquire, Acquire, Commit, Commit, Commit, Commit, DeleteOffsets, DeleteGroup, Release}[w.rand.IntN(9)], AsOf: w.now, done: make(chan struct{})}
 	switch {
 	case r.Kind > Commit && (w.registered || i != w.lead || !w.often(4)): // the coordinator refuses
@@ -181,7 +182,7 @@ func (w *world) send(i int) {
 		o.Offset, o.Expects, o.Expected = w.commits, r.Sender == Tool, max(-1, w.commits-1-w.rand.Int64N(3))
 	}
 	r.Offsets, w.pending = []Offset{o}, append(w.pending, sent)
-	w.logf("daemon %d gets kind %d from %d: %v %d", i, r.Kind, r.Sender, o.Partition, o.Offset)
+	w.logf("daemon %d gets kind %d from %d: %v %d", i, r.Kind, r.Sender, o.TopicPartition, o.Offset)
 	w.daemons[i].submit(r, w.now)
 }
 
@@ -279,11 +280,11 @@ func (w *world) transmit(a action, silence result) result {
 // perform lets Kafka answer an action, and checks what it does.
 func (w *world) perform(a action) result {
 	k := &w.kafka
-	before := map[Partition]int64{}
+	before := map[registry.TopicPartition]int64{}
 	for _, o := range a.offsets {
-		before[o.Partition] = -1
-		if offset, ok := k.offsets[o.Partition]; ok {
-			before[o.Partition] = offset
+		before[o.TopicPartition] = -1
+		if offset, ok := k.offsets[o.TopicPartition]; ok {
+			before[o.TopicPartition] = offset
 		}
 	}
 	res := k.perform(a, w.now)
@@ -298,15 +299,15 @@ func (w *world) perform(a action) result {
 		if a.step != commit || a.member == "" {
 			continue
 		}
-		if o.Offset < w.settled[o.Partition] && o.Offset != before[o.Partition] {
-			w.failf("commit %d of %v is stored after %d was over", o.Offset, o.Partition, w.settled[o.Partition])
+		if o.Offset < w.settled[o.TopicPartition] && o.Offset != before[o.TopicPartition] {
+			w.failf("commit %d of %v is stored after %d was over", o.Offset, o.TopicPartition, w.settled[o.TopicPartition])
 		}
-		if was := before[o.Partition]; o.Expects && was != o.Expected && was != o.Offset && !w.waitsWith(o.Expected) && !slices.Contains(w.merged, o.Offset) {
+		if was := before[o.TopicPartition]; o.Expects && was != o.Expected && was != o.Offset && !w.waitsWith(o.Expected) && !slices.Contains(w.merged, o.Offset) {
 			w.failf("commit %d has replaced %d, not %d", o.Offset, was, o.Expected)
 		}
 	}
 	for _, o := range a.offsets {
-		w.highest[o.Partition] = max(w.highest[o.Partition], o.Offset)
+		w.highest[o.TopicPartition] = max(w.highest[o.TopicPartition], o.Offset)
 	}
 	return res
 }
@@ -322,7 +323,7 @@ func (w *world) waitsWith(offset int64) bool {
 func (w *world) collect() {
 	w.pending = slices.DeleteFunc(w.pending, func(r *sentRequest) bool {
 		o := r.Offsets[0]
-		r.exclusive = r.exclusive || w.kafka.exclusive(o.Partition)
+		r.exclusive = r.exclusive || w.kafka.exclusive(o.TopicPartition)
 		if !r.ended || r.err != nil || o.Err != nil {
 			if r.err == ErrTaken {
 				w.counts["taken"]++
@@ -330,22 +331,22 @@ func (w *world) collect() {
 			return r.ended
 		}
 		w.counts[fmt.Sprint("kind ", r.Kind)]++
-		w.logf("done: kind %d, %v %d", r.Kind, o.Partition, o.Offset)
+		w.logf("done: kind %d, %v %d", r.Kind, o.TopicPartition, o.Offset)
 		if w.kafka.stranger != noStranger && r.needsHold() {
 			w.counts[fmt.Sprint("served beside stranger ", w.kafka.stranger)]++
 		}
 		switch r.Kind {
 		case Acquire:
 			if !r.exclusive {
-				w.failf("a consumer may read %v beside a client of Kafka", o.Partition)
+				w.failf("a consumer may read %v beside a client of Kafka", o.TopicPartition)
 			}
 			w.reading = w.reading || r.Sender == Member && w.registered && r.AsOf.After(w.since)
 		case Commit:
-			if w.highest[o.Partition] < o.Offset {
+			if w.highest[o.TopicPartition] < o.Offset {
 				w.failf("commit %d is acknowledged, but Kafka never had it", o.Offset)
 			}
 			if r.Sender != Tool && r.current {
-				w.settled[o.Partition] = max(w.settled[o.Partition], o.Offset)
+				w.settled[o.TopicPartition] = max(w.settled[o.TopicPartition], o.Offset)
 			}
 		}
 		return true
@@ -376,11 +377,11 @@ func TestRandomRuns(t *testing.T) {
 		if d := w.daemons[w.lead]; !d.held() || d.member != w.kafka.member || len(w.pending) > 0 {
 			w.failf("the group of an idle member is not held, or %d requests have not ended", len(w.pending))
 		}
-		w.daemons[w.lead].submit(&Request{Sender: Member, Offsets: []Offset{{Partition: Partition{"t", 0}}}, done: make(chan struct{})}, w.now)
+		w.daemons[w.lead].submit(&Request{Sender: Member, Offsets: []Offset{{TopicPartition: registry.TopicPartition{Topic: "t", Number: 0}}}, done: make(chan struct{})}, w.now)
 		w.settle(time.Minute)
 		w.kafka.strangerJoins(newerStranger)
 		w.settle(time.Minute)
-		if !w.kafka.exclusive(Partition{"t", w.kafka.sizes["t"] - 1}) {
+		if !w.kafka.exclusive(registry.TopicPartition{Topic: "t", Number: w.kafka.sizes["t"] - 1}) {
 			w.failf("a client of Kafka reads beside a member")
 		}
 		w.kafka.strangerLeaves()

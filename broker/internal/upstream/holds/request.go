@@ -7,6 +7,8 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/registry"
 )
 
 // Errors of a Request. Any other error wraps COORDINATOR_NOT_AVAILABLE, REQUEST_TIMED_OUT, or
@@ -59,15 +61,9 @@ const (
 	Tool                   // reads no records, and so needs no hold
 )
 
-// Partition names a partition.
-type Partition struct {
-	Topic  string
-	Number int32
-}
-
 // Offset is a group's position in a partition.
 type Offset struct {
-	Partition
+	registry.TopicPartition
 	TopicID  uuid.UUID
 	Offset   int64
 	Epoch    int32
@@ -88,7 +84,7 @@ type Offset struct {
 }
 
 // Current returns the offset that a commit would replace, or -1.
-type Current func(p Partition, topicID uuid.UUID) int64
+type Current func(p registry.TopicPartition, topicID uuid.UUID) int64
 
 // A Request is work for the holder of a group, which does it in the order of submission.
 type Request struct {

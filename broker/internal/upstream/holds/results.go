@@ -11,6 +11,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/upstream"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/registry"
 )
 
 type step int
@@ -63,8 +64,8 @@ type result struct {
 	outvoted   bool // clients of Kafka lead that group, or read its partitions
 	assignment topicSizes
 
-	offsets []Offset            // of a read
-	errs    map[Partition]error // of a commit or a deletion
+	offsets []Offset                          // of a read
+	errs    map[registry.TopicPartition]error // of a commit or a deletion
 }
 
 // A view says who is in a group in Kafka.
@@ -184,9 +185,9 @@ func (m *machine) joined(a action, res result, now time.Time) {
 }
 
 func (m *machine) wasRead(list []Offset, now time.Time) {
-	m.offsets = make(map[Partition]stored, len(list))
+	m.offsets = make(map[registry.TopicPartition]stored, len(list))
 	for _, o := range list {
-		m.offsets[o.Partition] = storedOf(o)
+		m.offsets[o.TopicPartition] = storedOf(o)
 	}
 	if m.member == "" {
 		return
@@ -223,17 +224,17 @@ func (m *machine) beaten() {
 }
 
 // apply notes the offsets that Kafka has stored or deleted.
-func (m *machine) apply(a action, errs map[Partition]error) {
+func (m *machine) apply(a action, errs map[registry.TopicPartition]error) {
 	for _, o := range a.offsets {
 		switch {
-		case m.offsets == nil || errs[o.Partition] != nil:
+		case m.offsets == nil || errs[o.TopicPartition] != nil:
 		case a.step == commit:
-			m.offsets[o.Partition] = storedOf(o)
+			m.offsets[o.TopicPartition] = storedOf(o)
 			if m.held() && m.mayGrow() {
 				m.want(o.Topic, 0) // Kafka expires ordinary offsets outside the subscription
 			}
 		default:
-			delete(m.offsets, o.Partition)
+			delete(m.offsets, o.TopicPartition)
 		}
 	}
 	if m.hasCopies || slices.ContainsFunc(a.offsets, func(o Offset) bool { return o.Copy }) { // most commits concern no copy
@@ -243,7 +244,7 @@ func (m *machine) apply(a action, errs map[Partition]error) {
 
 // separateOversized has merged commits sent again one by one if Kafka has refused their size. Each
 // might fit by itself.
-func (m *machine) separateOversized(errs map[Partition]error) {
+func (m *machine) separateOversized(errs map[registry.TopicPartition]error) {
 	oversized := false
 	for _, err := range errs {
 		oversized = oversized || err == kerr.InvalidCommitOffsetSize || err == kerr.OffsetMetadataTooLarge
@@ -265,14 +266,14 @@ func (m *machine) requeue() {
 }
 
 // answer ends the requests of an action that has succeeded.
-func (m *machine) answer(errs map[Partition]error, now time.Time) {
+func (m *machine) answer(errs map[registry.TopicPartition]error, now time.Time) {
 	for _, r := range m.sent {
 		if r.ended {
 			continue
 		}
 		for i := range r.Offsets {
 			if o := &r.Offsets[i]; o.Err == nil {
-				o.Err = errs[o.Partition]
+				o.Err = errs[o.TopicPartition]
 			}
 		}
 		switch {

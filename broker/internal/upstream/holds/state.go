@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/registry"
 )
 
 // membership is the daemon's part in Kafka's group. It is zero while the daemon is no member.
@@ -16,7 +17,7 @@ type membership struct {
 	leader     bool // the last join has made the member the leader of a classic group
 	rejoin     *rejoining
 	covered    topicSizes // what no other member can get
-	offsets    map[Partition]stored
+	offsets    map[registry.TopicPartition]stored
 	hasCopies  bool // among the offsets, when these were last known
 	onlyCopies bool // the group had no other offsets when the hold began
 	session    time.Duration

@@ -12,7 +12,6 @@ import (
 	"github.com/muster-io/muster/broker/internal/upstream"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/cutover"
-	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -22,16 +21,16 @@ import (
 
 // evidence is what tells these cases apart.
 type evidence struct {
-	starts, ends map[client.Partition]int64
+	starts, ends map[registry.TopicPartition]int64
 	// dated has the first record with a timestamp, and recent the first from after the old id was last seen.
 	// Either is -1 for none. recent is nil if that time is unknown.
-	dated, recent map[client.Partition]int64
+	dated, recent map[registry.TopicPartition]int64
 	// inKafka has the offsets that Kafka has kept from Muster. It deletes them with a topic.
-	inKafka []map[client.Partition]int64
+	inKafka []map[registry.TopicPartition]int64
 }
 
 // fits reports whether the log reaches all offsets.
-func (e evidence) fits(offsets map[client.Partition]int64) bool {
+func (e evidence) fits(offsets map[registry.TopicPartition]int64) bool {
 	for p, offset := range offsets {
 		if end, exists := e.ends[p]; !exists || offset > end {
 			return false
@@ -49,7 +48,7 @@ const (
 	rewound fate = "were set to the log's start, because the log may be old or new"
 )
 
-func (e evidence) fateOf(offsets map[client.Partition]int64) fate {
+func (e evidence) fateOf(offsets map[registry.TopicPartition]int64) fate {
 	older, allNewer := false, e.recent != nil
 	for p, end := range e.ends {
 		recent, known := e.recent[p]
@@ -80,14 +79,14 @@ func (m *Mirror) settleOffsets(ctx context.Context, c change) error {
 	if err != nil {
 		return fmt.Errorf("list the offsets of topic %s: %w", c.name, err)
 	}
-	byGroup := map[string]map[client.Partition]int64{}
+	byGroup := map[string]map[registry.TopicPartition]int64{}
 	for _, kv := range kvs {
 		if at := root.Locate(kv.Key); at.Kind == registry.KindOffset && at.Topic == c.name {
 			if byGroup[at.Group] == nil {
-				byGroup[at.Group] = map[client.Partition]int64{}
+				byGroup[at.Group] = map[registry.TopicPartition]int64{}
 			}
 			if offset, err := registry.ParseOffset(kv); err == nil {
-				byGroup[at.Group][client.Partition{Topic: c.name, Number: at.Partition.Number}] = offset
+				byGroup[at.Group][registry.TopicPartition{Topic: c.name, Number: at.Partition.Number}] = offset
 			}
 		}
 	}
@@ -115,7 +114,7 @@ func (m *Mirror) settleOffsets(ctx context.Context, c change) error {
 }
 
 // planAside saves a group's offsets before it changes them. A repeated attempt does not save its own changes.
-func (m *Mirror) planAside(c change, group string, offsets map[client.Partition]int64, f fate, starts map[client.Partition]int64) (ops []registry.Op) {
+func (m *Mirror) planAside(c change, group string, offsets map[registry.TopicPartition]int64, f fate, starts map[registry.TopicPartition]int64) (ops []registry.Op) {
 	if f == kept {
 		return nil
 	}
@@ -139,7 +138,7 @@ func (m *Mirror) planAside(c change, group string, offsets map[client.Partition]
 }
 
 func (m *Mirror) gatherEvidence(ctx context.Context, c change, groups []string) (e evidence, _ error) {
-	ask := func(timestamp int64) map[client.Partition]int64 {
+	ask := func(timestamp int64) map[registry.TopicPartition]int64 {
 		return m.brokers.ListOffsets(ctx, []string{c.name}, timestamp)
 	}
 	e.starts, e.ends, e.dated = ask(groupapi.Earliest), ask(groupapi.Latest), ask(0)
@@ -150,10 +149,10 @@ func (m *Mirror) gatherEvidence(ctx context.Context, c change, groups []string) 
 		e.recent = ask(seen.UnixMilli())
 	}
 	for _, u := range m.opts.Inspect(ctx, groups[:min(len(groups), maxNames)]) {
-		lasting := map[client.Partition]int64{}
+		lasting := map[registry.TopicPartition]int64{}
 		for _, o := range u.Offsets {
 			if o.Topic == c.name && o.Lasting && o.Offset > 0 {
-				lasting[client.Partition(o.Partition)] = o.Offset
+				lasting[o.TopicPartition] = o.Offset
 			}
 		}
 		if len(lasting) > 0 {

@@ -3,12 +3,16 @@ package mirror
 import (
 	"testing"
 
-	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/registry"
 )
 
 func TestFateOfOffsetsAtANewID(t *testing.T) {
-	at := func(offset int64) map[client.Partition]int64 { return map[client.Partition]int64{{Topic: "t"}: offset} }
-	copied := func(offset int64) []map[client.Partition]int64 { return []map[client.Partition]int64{at(offset)} }
+	at := func(offset int64) map[registry.TopicPartition]int64 {
+		return map[registry.TopicPartition]int64{{Topic: "t"}: offset}
+	}
+	copied := func(offset int64) []map[registry.TopicPartition]int64 {
+		return []map[registry.TopicPartition]int64{at(offset)}
+	}
 	for name, c := range map[string]struct {
 		e    evidence
 		want fate

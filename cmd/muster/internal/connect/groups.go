@@ -78,7 +78,7 @@ type noticingLogs struct {
 	c *cli.Command
 }
 
-func (l noticingLogs) Ends(ctx context.Context, partitions []groupapi.Partition, readers func(groupapi.Partition) []int64, probes *groupapi.Probes) (groupapi.Ends, error) {
+func (l noticingLogs) Ends(ctx context.Context, partitions []registry.TopicPartition, readers func(registry.TopicPartition) []int64, probes *groupapi.Probes) (groupapi.Ends, error) {
 	ends, err := l.Logs.Ends(ctx, partitions, readers, probes)
 	if errors.Is(err, kafkaclient.ErrUnprobed) {
 		output.Notice(l.c, "%v", err)

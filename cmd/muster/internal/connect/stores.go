@@ -74,7 +74,7 @@ func (unreachableTopic) Groups(context.Context) ([]groupapi.Group, error) {
 	return nil, registry.ErrNoBroker
 }
 
-func (unreachableTopic) Fetch(context.Context, ...string) (map[string]map[groupapi.Partition]groupapi.Offset, error) {
+func (unreachableTopic) Fetch(context.Context, ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, error) {
 	return nil, registry.ErrNoBroker
 }
 
@@ -92,12 +92,12 @@ func (s Stores) Logs(c *cli.Command) transfer.EndAsker {
 	return &LogAsker{Command: c, Client: s.Brokers, cl: s.Client, LearnLimit: 5 * time.Second}
 }
 
-func (a *LogAsker) Logs(ctx context.Context, partitions []groupapi.Partition, time int64) (found map[groupapi.Partition]int64) {
+func (a *LogAsker) Logs(ctx context.Context, partitions []registry.TopicPartition, time int64) (found map[registry.TopicPartition]int64) {
 	err := registry.ErrNoBroker
 	if a.Client != nil {
-		found = map[groupapi.Partition]int64{}
+		found = map[registry.TopicPartition]int64{}
 		kafkaclient.Repeat(ctx, a.LearnLimit, func() bool {
-			var more map[groupapi.Partition]int64
+			var more map[registry.TopicPartition]int64
 			more, err = a.ListOffsets(ctx, partitions, time)
 			maps.Copy(found, more)
 			return !a.said && errors.Is(err, kerr.UnknownTopicOrPartition)
@@ -114,7 +114,7 @@ func (a *LogAsker) Logs(ctx context.Context, partitions []groupapi.Partition, ti
 }
 
 // Ends says if a lag may be too high. Logs has already said which logs are unknown.
-func (a *LogAsker) Ends(ctx context.Context, partitions []groupapi.Partition, readers func(groupapi.Partition) []int64, probes *groupapi.Probes) (groupapi.Ends, error) {
+func (a *LogAsker) Ends(ctx context.Context, partitions []registry.TopicPartition, readers func(registry.TopicPartition) []int64, probes *groupapi.Probes) (groupapi.Ends, error) {
 	ends, err := a.Client.Ends(ctx, partitions, readers, probes)
 	if errors.Is(err, kafkaclient.ErrUnprobed) {
 		output.Notice(a.Command, "%v", kafkaclient.ErrUnprobed)

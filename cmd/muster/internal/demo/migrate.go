@@ -16,6 +16,7 @@ import (
 	"github.com/muster-io/muster/internal/base/forksafe"
 	"github.com/muster-io/muster/internal/oldzk/fakezk"
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
 )
 
 // A migration is the stage of the scene "migrate". The demo's first daemon plays Kafka.
@@ -146,8 +147,8 @@ func (m *migration) startOld(ctx context.Context, name, address string) (stop fu
 		}
 	}
 	c.Read = func(topic string, number int32, offset int64) int64 {
-		p := groupapi.Partition{Topic: topic, Number: number}
-		end := groupapi.Logs(ctx, m.producer, []groupapi.Partition{p}, groupapi.Latest)[p]
+		p := registry.TopicPartition{Topic: topic, Number: number}
+		end := groupapi.Logs(ctx, m.producer, []registry.TopicPartition{p}, groupapi.Latest)[p]
 		if offset < 0 {
 			return end
 		}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
 )
 
 // A worker hangs at the first delivery of slowJob, and fails at every delivery of badJob.
@@ -67,9 +68,9 @@ func (c *cluster) queueJobs(ctx context.Context, brokers *groupapi.Client, topic
 	if err := writeEach(ctx, producer, topic, jobs...); err != nil {
 		return err
 	}
-	p := groupapi.Partition{Topic: topic}
+	p := registry.TopicPartition{Topic: topic}
 	return waitFor(ctx, func(ctx context.Context) error {
-		failed, err := brokers.AlterShares(ctx, topic, map[groupapi.Partition]int64{p: 0})
+		failed, err := brokers.AlterShares(ctx, topic, map[registry.TopicPartition]int64{p: 0})
 		return cmp.Or(err, failed[p])
 	})
 }

@@ -21,7 +21,6 @@ import (
 	"github.com/muster-io/muster/internal/inspect/backupinfo"
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
 	"github.com/muster-io/muster/offsets"
-	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/transfer"
 	"github.com/muster-io/muster/registry"
 )
@@ -77,7 +76,7 @@ func ReadBackup(ctx context.Context, c *cli.Command, cl *connect.Client, r io.Re
 // backup is what the keys of a registry say of topics, and of the offsets of some groups.
 type backup struct {
 	topics       map[string]registry.TopicRecord
-	epochs       map[groupapi.Partition]int32
+	epochs       map[registry.TopicPartition]int32
 	offsets      map[string][]transfer.Line // by group, of both stores
 	migrations   map[string]registry.MigrationRecord
 	groups       map[string]bool // all that have offsets
@@ -89,7 +88,7 @@ type backup struct {
 
 // parseBackup leaves out the offsets that belong to a former topic of the same name.
 func parseBackup(root registry.Root, kvs []registry.KV, groups []string) *backup {
-	b := &backup{topics: map[string]registry.TopicRecord{}, epochs: map[groupapi.Partition]int32{}, offsets: map[string][]transfer.Line{},
+	b := &backup{topics: map[string]registry.TopicRecord{}, epochs: map[registry.TopicPartition]int32{}, offsets: map[string][]transfer.Line{},
 		migrations: map[string]registry.MigrationRecord{}, groups: map[string]bool{}, resetInTopic: map[string]bool{}}
 	inEtcd, epochKeys := 0, map[string][]registry.KV{}
 	for _, kv := range kvs {
@@ -101,7 +100,7 @@ func parseBackup(root registry.Root, kvs []registry.KV, groups []string) *backup
 			b.topics[name] = rec
 		}
 		if topic, number, state, ok, _ := root.ParsePartitionState(kv); ok {
-			b.epochs[groupapi.Partition{Topic: topic, Number: number}] = state.LeaderEpoch
+			b.epochs[registry.TopicPartition{Topic: topic, Number: number}] = state.LeaderEpoch
 			if topic == registry.OffsetsTopic && state.InEtcd() {
 				inEtcd++
 			}
@@ -182,7 +181,7 @@ func differ(a, b uuid.UUID) bool { return a != uuid.Nil && b != uuid.Nil && a !=
 // linesOf leaves out the offsets of a store that the group's migration has left. The migration does not come
 // back with them, so they would count again.
 func (b *backup) linesOf(group string) []transfer.Line {
-	migration, inTopic := b.migrations[group], map[groupapi.Partition]bool{}
+	migration, inTopic := b.migrations[group], map[registry.TopicPartition]bool{}
 	for _, l := range b.offsets[group] {
 		inTopic[partitionOf(l)] = inTopic[partitionOf(l)] || l.Store == registry.StorageTopic
 	}

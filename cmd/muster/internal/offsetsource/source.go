@@ -2,8 +2,8 @@
 package offsetsource
 
 import (
-	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/transfer"
+	"github.com/muster-io/muster/registry"
 )
 
 // Source is what an import has read.
@@ -15,8 +15,8 @@ type Source struct {
 	SameLogs   bool     // the offsets are those of the Kafka behind the daemons
 	KnowsLogs  bool     // the source tells checkpoints from the offsets of a log
 
-	serialized map[string]bool                        // see transfer.ZooKeeper
-	times      map[groupapi.Partition]map[int64]int64 // of the lines' offsets, after ReadTimes
+	serialized map[string]bool                             // see transfer.ZooKeeper
+	times      map[registry.TopicPartition]map[int64]int64 // of the lines' offsets, after ReadTimes
 }
 
 // MaxNotes is how many offsets outside the log are named.

@@ -12,14 +12,14 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-func partitionOf(l transfer.Line) groupapi.Partition {
-	return groupapi.Partition{Topic: l.Topic, Number: l.Partition}
+func partitionOf(l transfer.Line) registry.TopicPartition {
+	return registry.TopicPartition{Topic: l.Topic, Number: l.Partition}
 }
 
 // ReadTimes asks the source for the time of each line's offset. A partition that the source no
 // longer has gets the time 0.
 func (s *Source) ReadTimes(ctx context.Context, kafka *groupapi.Client) (err error) {
-	offsets := map[groupapi.Partition][]int64{}
+	offsets := map[registry.TopicPartition][]int64{}
 	for _, l := range s.Lines {
 		if l.Partition < s.Partitions[l.Topic] {
 			offsets[partitionOf(l)] = append(offsets[partitionOf(l)], l.Offset)
@@ -52,7 +52,7 @@ func (s *Source) PlaceByTime(ctx context.Context, stores connect.Stores) ([]tran
 	}
 	topics := parseBackup(stores.Root, kvs, nil).topics
 	lines := slices.Clone(s.Lines)
-	var partitions []groupapi.Partition
+	var partitions []registry.TopicPartition
 	byTime := map[int64][]*transfer.Line{}
 	for i, l := range lines {
 		if topics[l.Topic].NoLog {

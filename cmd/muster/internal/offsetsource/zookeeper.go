@@ -59,7 +59,7 @@ func ReadZooKeeper(ctx context.Context, c *cli.Command, cl *connect.Client, grou
 func describeInKafka(ctx context.Context, cl *connect.Client, missing *transfer.NotInZooKeeperError) string {
 	ctx, cancel := context.WithTimeout(ctx, 2*connect.CallLimit)
 	defer cancel()
-	var found map[string]map[groupapi.Partition]groupapi.Offset
+	var found map[string]map[registry.TopicPartition]groupapi.Offset
 	err := cl.OpenStores(ctx, transfer.Which{}, false, func(s connect.Stores) (err error) {
 		if s.Brokers == nil {
 			return registry.ErrNoBroker
@@ -130,7 +130,7 @@ func isHidden(ctx context.Context, s connect.Stores, from Source, topic string) 
 // there. Tools that watch or walk a group fail without them. It also keeps the encoding of serialized offsets.
 func CreateGroupDirectories(ctx context.Context, s connect.Stores, from Source, result []transfer.Imported) error {
 	var ops []registry.Op
-	seen, serialized := map[string]bool{}, map[string]map[groupapi.Partition]bool{}
+	seen, serialized := map[string]bool{}, map[string]map[registry.TopicPartition]bool{}
 	for _, r := range result {
 		if r.Action == transfer.Skipped || r.Into != registry.StorageRegistry {
 			continue
@@ -138,9 +138,9 @@ func CreateGroupDirectories(ctx context.Context, s connect.Stores, from Source, 
 		paths := s.Root.Group(r.Group)
 		if from.serialized[r.Source] {
 			if serialized[r.Group] == nil {
-				serialized[r.Group] = map[groupapi.Partition]bool{}
+				serialized[r.Group] = map[registry.TopicPartition]bool{}
 			}
-			serialized[r.Group][groupapi.Partition{Topic: r.Topic, Number: r.Partition}] = true
+			serialized[r.Group][registry.TopicPartition{Topic: r.Topic, Number: r.Partition}] = true
 		}
 		for _, dir := range []string{paths.IDs(), paths.Owners() + r.Topic} {
 			if key := keys.ZooKeeperNode(s.Root, strings.TrimSuffix(dir, "/")); !seen[key] {

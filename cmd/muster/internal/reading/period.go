@@ -37,7 +37,7 @@ type Period struct {
 	notice       func(format string, args ...any)
 
 	mu         sync.Mutex
-	partitions map[groupapi.Partition]*stretch
+	partitions map[registry.TopicPartition]*stretch
 }
 
 // A stretch is what is known of a Period in one partition.
@@ -68,7 +68,7 @@ func parsePeriod(c *cli.Command, since, until option) (*Period, error) {
 		since:      first,
 		until:      last,
 		notice:     func(format string, args ...any) { output.Notice(c, format, args...) },
-		partitions: map[groupapi.Partition]*stretch{},
+		partitions: map[registry.TopicPartition]*stretch{},
 	}, nil
 }
 
@@ -193,7 +193,7 @@ func (period *Period) lookUp(ctx context.Context, cl *connect.Client, w *waits.W
 }
 
 // noticeDoubts names the partitions of each doubt.
-func (period *Period) noticeDoubts(found map[groupapi.Partition]groupapi.TimedStart, format string) {
+func (period *Period) noticeDoubts(found map[registry.TopicPartition]groupapi.TimedStart, format string) {
 	names := map[string][]string{}
 	for _, p := range slices.SortedFunc(maps.Keys(found), groupapi.ComparePartitions) {
 		if doubt := found[p].Doubt; doubt != "" {
@@ -206,11 +206,11 @@ func (period *Period) noticeDoubts(found map[groupapi.Partition]groupapi.TimedSt
 }
 
 // awaitTime asks until the brokers have told where a time lies in each partition. It returns nil for no time.
-func awaitTime(ctx context.Context, cl *connect.Client, w *waits.Watch, partitions []registry.Partition, at *time.Time) (found map[groupapi.Partition]groupapi.TimedStart, err error) {
+func awaitTime(ctx context.Context, cl *connect.Client, w *waits.Watch, partitions []registry.Partition, at *time.Time) (found map[registry.TopicPartition]groupapi.TimedStart, err error) {
 	if at == nil {
 		return nil, nil
 	}
-	err = askUntilTold(ctx, cl, w, partitions, "look up a time in the logs", func(brokers *groupapi.Client, asked []groupapi.Partition) (err error) {
+	err = askUntilTold(ctx, cl, w, partitions, "look up a time in the logs", func(brokers *groupapi.Client, asked []registry.TopicPartition) (err error) {
 		found, err = brokers.TimedStarts(ctx, asked, *at)
 		return err
 	})

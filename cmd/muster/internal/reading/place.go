@@ -284,10 +284,10 @@ type logBounds struct{ first, end int64 }
 // awaitBounds asks until the brokers have told the bounds of all partitions. With stable, a log
 // ends where its oldest open transaction begins.
 func awaitBounds(ctx context.Context, cl *connect.Client, w *waits.Watch, partitions []registry.Partition, stable bool) (map[registry.Partition]logBounds, error) {
-	var firsts, ends map[groupapi.Partition]int64
-	err := askUntilTold(ctx, cl, w, partitions, "ask where the logs begin and end", func(brokers *groupapi.Client, asked []groupapi.Partition) (err error) {
+	var firsts, ends map[registry.TopicPartition]int64
+	err := askUntilTold(ctx, cl, w, partitions, "ask where the logs begin and end", func(brokers *groupapi.Client, asked []registry.TopicPartition) (err error) {
 		if firsts, err = brokers.ListOffsets(ctx, asked, groupapi.Earliest); err != nil {
-			unanswered := slices.IndexFunc(asked, func(p groupapi.Partition) bool { _, told := firsts[p]; return !told })
+			unanswered := slices.IndexFunc(asked, func(p registry.TopicPartition) bool { _, told := firsts[p]; return !told })
 			if errors.Is(err, kerr.TopicAuthorizationFailed) && unanswered >= 0 {
 				d := &denial{topic: asked[unanswered].Topic, err: kafkaclient.ExplainDenial(cl.Dialer, err)}
 				return d.askKafka(ctx, cl)
@@ -311,22 +311,22 @@ func awaitBounds(ctx context.Context, cl *connect.Client, w *waits.Watch, partit
 	return logs, nil
 }
 
-func onTopic(p registry.Partition) groupapi.Partition {
-	return groupapi.Partition{Topic: p.Topic, Number: p.Number}
+func onTopic(p registry.Partition) registry.TopicPartition {
+	return p.TopicPartition()
 }
 
 // askUntilTold repeats a question about partitions while its failure may pass. w reports the wait.
 func askUntilTold(ctx context.Context, cl *connect.Client, w *waits.Watch, partitions []registry.Partition, what string,
-	ask func(*groupapi.Client, []groupapi.Partition) error) error {
+	ask func(*groupapi.Client, []registry.TopicPartition) error) error {
 	if len(partitions) == 0 {
 		return nil
 	}
-	var asked []groupapi.Partition
+	var asked []registry.TopicPartition
 	for _, p := range partitions {
 		asked = append(asked, onTopic(p))
 	}
 	slices.SortFunc(asked, groupapi.ComparePartitions)
-	w.Follow(&waits.Stage{Partitions: func() []groupapi.Partition { return asked }, Summary: func() string { return "0 records printed" }})
+	w.Follow(&waits.Stage{Partitions: func() []registry.TopicPartition { return asked }, Summary: func() string { return "0 records printed" }})
 	for {
 		err := withBrokers(ctx, cl, func(brokers *groupapi.Client) error { return ask(brokers, asked) })
 		if _, denied := errors.AsType[*denial](err); err == nil || denied {

@@ -75,10 +75,10 @@ func (r *Progress) unread() (list []consumer.Position, whole bool) {
 	return slices.DeleteFunc(list, func(p consumer.Position) bool { return p.AtEnd }), whole
 }
 
-func (r *Progress) partitions() (partitions []groupapi.Partition) {
+func (r *Progress) partitions() (partitions []registry.TopicPartition) {
 	list, _ := r.unread()
 	for _, p := range list {
-		partitions = append(partitions, groupapi.Partition{Topic: p.Partition.Topic, Number: p.Partition.Number})
+		partitions = append(partitions, p.Partition.TopicPartition())
 	}
 	slices.SortFunc(partitions, groupapi.ComparePartitions)
 	return partitions

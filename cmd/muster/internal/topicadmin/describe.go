@@ -74,12 +74,12 @@ func addOffsets(ctx context.Context, cl *connect.Client, d *Description) error {
 		return err
 	}
 	defer brokers.Close()
-	partitions := make([]groupapi.Partition, len(d.Partitions))
+	partitions := make([]registry.TopicPartition, len(d.Partitions))
 	for i, r := range d.Partitions {
-		partitions[i] = groupapi.Partition{Topic: d.Topic, Number: r.Partition}
+		partitions[i] = registry.TopicPartition{Topic: d.Topic, Number: r.Partition}
 	}
 	// Both at once, so that a silent daemon does not use up the time of the second question.
-	var starts map[groupapi.Partition]int64
+	var starts map[registry.TopicPartition]int64
 	var errStarts error
 	var asking sync.WaitGroup
 	asking.Go(func() { starts, errStarts = brokers.ListOffsets(ctx, partitions, groupapi.Earliest) })

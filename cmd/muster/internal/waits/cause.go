@@ -36,7 +36,7 @@ func (w *Watch) cause(ctx context.Context, stage *Stage) string {
 	if cl == nil {
 		return "etcd at " + w.c.String("etcd-endpoints") + ", which does not answer yet"
 	}
-	var partitions []groupapi.Partition
+	var partitions []registry.TopicPartition
 	if stage.Partitions != nil {
 		partitions = stage.Partitions()
 	}
@@ -90,7 +90,7 @@ func (w *Watch) readBrokers(ctx context.Context, cl *connect.Client) error {
 }
 
 // brokerCauses returns what keeps the brokers from serving the partitions, which are sorted.
-func (w *Watch) brokerCauses(ctx context.Context, cl *connect.Client, partitions []groupapi.Partition) (causes []string) {
+func (w *Watch) brokerCauses(ctx context.Context, cl *connect.Client, partitions []registry.TopicPartition) (causes []string) {
 	if len(partitions) == 0 {
 		return nil
 	}
@@ -107,7 +107,7 @@ func (w *Watch) brokerCauses(ctx context.Context, cl *connect.Client, partitions
 	limited, cancel := context.WithTimeout(ctx, ProbeLimit)
 	defer cancel()
 	m, err := cluster.Metadata(limited, slices.Compact(topics)...)
-	led := map[kafkaclient.Node][]groupapi.Partition{}
+	led := map[kafkaclient.Node][]registry.TopicPartition{}
 	if err == nil {
 		led, causes = leadersOf(m, partitions)
 	} else {
@@ -127,7 +127,7 @@ func (w *Watch) brokerCauses(ctx context.Context, cl *connect.Client, partitions
 	return slices.Compact(causes)
 }
 
-func (w *Watch) askBrokers(ctx context.Context, cluster *kafkaclient.Cluster, led map[kafkaclient.Node][]groupapi.Partition) []string {
+func (w *Watch) askBrokers(ctx context.Context, cluster *kafkaclient.Cluster, led map[kafkaclient.Node][]registry.TopicPartition) []string {
 	nodes := slices.Collect(maps.Keys(led))
 	found := make([]string, len(nodes))
 	var asking sync.WaitGroup
@@ -143,9 +143,9 @@ func (w *Watch) askBrokers(ctx context.Context, cluster *kafkaclient.Cluster, le
 }
 
 // leadersOf sorts partitions by their leader, and says why the others have none.
-func leadersOf(m kafkaclient.Metadata, partitions []groupapi.Partition) (led map[kafkaclient.Node][]groupapi.Partition, causes []string) {
-	led = map[kafkaclient.Node][]groupapi.Partition{}
-	for run := range safetext.Runs(partitions, func(a, b groupapi.Partition) bool { return a.Topic == b.Topic }) {
+func leadersOf(m kafkaclient.Metadata, partitions []registry.TopicPartition) (led map[kafkaclient.Node][]registry.TopicPartition, causes []string) {
+	led = map[kafkaclient.Node][]registry.TopicPartition{}
+	for run := range safetext.Runs(partitions, func(a, b registry.TopicPartition) bool { return a.Topic == b.Topic }) {
 		name := run[0].Topic
 		topic, exists := m.Topics[name]
 		if !exists {
@@ -154,7 +154,7 @@ func leadersOf(m kafkaclient.Metadata, partitions []groupapi.Partition) (led map
 			causes = append(causes, fmt.Sprintf("topic %s, for which the brokers answer %s", name, kerr.TypedErrorForCode(topic.ErrorCode).Message))
 		}
 		for _, info := range topic.Partitions {
-			p := groupapi.Partition{Topic: name, Number: info.Partition}
+			p := registry.TopicPartition{Topic: name, Number: info.Partition}
 			if _, wanted := slices.BinarySearchFunc(run, p, groupapi.ComparePartitions); !wanted && run[0].Number >= 0 {
 				continue
 			}
@@ -172,7 +172,7 @@ func leadersOf(m kafkaclient.Metadata, partitions []groupapi.Partition) (led map
 }
 
 // askBroker returns a clause about what is wrong with a broker and the partitions that it leads, or "".
-func (w *Watch) askBroker(ctx context.Context, cluster *kafkaclient.Cluster, node kafkaclient.Node, led []groupapi.Partition) string {
+func (w *Watch) askBroker(ctx context.Context, cluster *kafkaclient.Cluster, node kafkaclient.Node, led []registry.TopicPartition) string {
 	ctx, cancel := context.WithTimeout(ctx, ProbeLimit)
 	defer cancel()
 	b, err := cluster.Connect(ctx, node)
@@ -185,7 +185,7 @@ func (w *Watch) askBroker(ctx context.Context, cluster *kafkaclient.Cluster, nod
 		return ""
 	}
 	ends, dirs := kmsg.NewPtrListOffsetsRequest(), kmsg.NewPtrDescribeLogDirsRequest()
-	for run := range safetext.Runs(led, func(a, b groupapi.Partition) bool { return a.Topic == b.Topic }) {
+	for run := range safetext.Runs(led, func(a, b registry.TopicPartition) bool { return a.Topic == b.Topic }) {
 		end, dir := kmsg.ListOffsetsRequestTopic{Topic: run[0].Topic}, kmsg.DescribeLogDirsRequestTopic{Topic: run[0].Topic}
 		for _, p := range run {
 			q := kmsg.NewListOffsetsRequestTopicPartition()
@@ -218,19 +218,19 @@ func (w *Watch) askBroker(ctx context.Context, cluster *kafkaclient.Cluster, nod
 
 // diskTrouble returns a clause about why a broker cannot write, or "". A broker lists only healthy
 // logs, so one that is open and not listed has failed.
-func diskTrouble(res *kmsg.DescribeLogDirsResponse, led []groupapi.Partition, open bool) string {
-	listed := map[groupapi.Partition]bool{}
+func diskTrouble(res *kmsg.DescribeLogDirsResponse, led []registry.TopicPartition, open bool) string {
+	listed := map[registry.TopicPartition]bool{}
 	for _, dir := range res.Dirs {
 		if dir.ErrorCode == 0 && dir.UsableBytes == 0 {
 			return "whose disk is full"
 		}
 		for _, t := range dir.Topics {
 			for _, p := range t.Partitions {
-				listed[groupapi.Partition{Topic: t.Topic, Number: p.Partition}] = true
+				listed[registry.TopicPartition{Topic: t.Topic, Number: p.Partition}] = true
 			}
 		}
 	}
-	if i := slices.IndexFunc(led, func(p groupapi.Partition) bool { return !listed[p] }); i >= 0 && open && len(res.Dirs) == 1 {
+	if i := slices.IndexFunc(led, func(p registry.TopicPartition) bool { return !listed[p] }); i >= 0 && open && len(res.Dirs) == 1 {
 		return fmt.Sprintf("which cannot write the log of %s", safetext.Partition(led[i].Topic, led[i].Number))
 	}
 	return ""

@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
 )
 
 // shownLineRuns is how many runs of unacknowledged lines an error names.
@@ -84,12 +85,12 @@ func (s *SentLines) Stage() *Stage {
 			}
 			return int64(oldest), len(s.pending) > 0
 		},
-		Partitions: func() []groupapi.Partition {
+		Partitions: func() []registry.TopicPartition {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			set := map[groupapi.Partition]bool{}
+			set := map[registry.TopicPartition]bool{}
 			for _, line := range s.pending {
-				set[groupapi.Partition{Topic: s.Topic, Number: line.partition}] = true
+				set[registry.TopicPartition{Topic: s.Topic, Number: line.partition}] = true
 			}
 			return slices.SortedFunc(maps.Keys(set), groupapi.ComparePartitions)
 		},

@@ -18,7 +18,6 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/internal/base/pause"
 	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -41,7 +40,7 @@ type Stage struct {
 	// waits for its own input or output instead of the cluster.
 	Progress func() (steps int64, waits bool)
 	// Partitions returns those that the stage waits for. The number -1 stands for a whole topic.
-	Partitions func() []groupapi.Partition
+	Partitions func() []registry.TopicPartition
 	// Otherwise names the cause if etcd and the brokers seem well, or returns "".
 	Otherwise func() string
 	// Summary says what is done and what is not.

@@ -28,11 +28,11 @@ func noticeOpen(c *cli.Command, cl *connect.Client, positions []consumer.Positio
 		return
 	}
 	defer brokers.Close()
-	partitions := make([]groupapi.Partition, len(positions))
+	partitions := make([]registry.TopicPartition, len(positions))
 	for i, at := range positions {
-		partitions[i] = groupapi.Partition{Topic: at.Partition.Topic, Number: at.Partition.Number}
+		partitions[i] = at.Partition.TopicPartition()
 	}
-	ends, _ := brokers.Ends(ctx, partitions, func(groupapi.Partition) []int64 { return nil }, nil)
+	ends, _ := brokers.Ends(ctx, partitions, func(registry.TopicPartition) []int64 { return nil }, nil)
 	var held []string
 	var oldest *groupapi.OpenTransaction
 	for i, p := range partitions {

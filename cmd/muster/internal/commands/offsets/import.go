@@ -484,9 +484,9 @@ func printImported(w io.Writer, result []transfer.Imported, dry, sameLogs bool) 
 // printKept says how far each group is ahead of the source. Consumers that have started before the
 // import may have begun at the end of the log, and then have never read the records in between. result is sorted.
 func printKept(w io.Writer, result []transfer.Imported) {
-	ahead := map[groupapi.Partition]int64{}
+	ahead := map[registry.TopicPartition]int64{}
 	for i, r := range result {
-		if p := (groupapi.Partition{Topic: r.Topic, Number: r.Partition}); r.Action == transfer.Kept && r.Before != nil && !r.NoLog {
+		if p := (registry.TopicPartition{Topic: r.Topic, Number: r.Partition}); r.Action == transfer.Kept && r.Before != nil && !r.NoLog {
 			ahead[p] = max(ahead[p], *r.Before-r.Offset) // it may have a line for each store
 		}
 		if len(ahead) == 0 || i+1 < len(result) && result[i+1].Group == r.Group {

@@ -173,7 +173,7 @@ func withMigrator(ctx context.Context, c *cli.Command, f func(context.Context, *
 // noBrokers is the topic while no daemon is alive.
 type noBrokers struct{}
 
-func (noBrokers) Fetch(context.Context, string) (map[migrate.TopicPartition]migrate.Value, error) {
+func (noBrokers) Fetch(context.Context, string) (map[registry.TopicPartition]migrate.Value, error) {
 	return nil, registry.ErrNoBroker
 }
 
