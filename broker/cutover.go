@@ -8,8 +8,8 @@ import (
 	"github.com/muster-io/muster/broker/internal/copier"
 	"github.com/muster-io/muster/broker/internal/cutovercoord"
 	"github.com/muster-io/muster/internal/group/cutover"
+	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/offsets/groupapi"
-	"github.com/muster-io/muster/offsets/transfer"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -45,7 +45,7 @@ func (d *Daemon) assembleCutover() {
 }
 
 // ZooKeeperLogin returns how the daemon logs in to the ZooKeeper of --zookeeper-from, for its web page.
-func (d *Daemon) ZooKeeperLogin() transfer.ZooKeeperLogin { return d.zooKeeperLogin }
+func (d *Daemon) ZooKeeperLogin() oldzk.Login { return d.zooKeeperLogin }
 
 // openCutover runs before the daemon registers, so that no client of it can start too early.
 func (d *Daemon) openCutover(ctx context.Context) error {
@@ -82,7 +82,7 @@ func (d *Daemon) openCutover(ctx context.Context) error {
 func (d *Daemon) releaseHold(ctx context.Context, group string) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*d.cfg.OffsetsCommitTimeout)
 	defer cancel()
-	daemons, err := groupapi.OpenWith(d.Dialer(), d.Address())
+	daemons, err := groupapi.Open(d.Dialer(), d.Address())
 	if err != nil {
 		return err
 	}

@@ -528,7 +528,7 @@ func (a *app) wantObstacles(kinds ...string) {
 
 // findings returns the codes of the doctor's errors and warnings.
 func (e *estate) findings() string {
-	report, err := (&doctor.Doctor{Store: e.store, Ask: doctor.NetworkWith(e.options().Dialer)}).Examine(e.ctx)
+	report, err := (&doctor.Doctor{Store: e.store, Ask: doctor.Network(e.options().Dialer)}).Examine(e.ctx)
 	e.must(err)
 	var codes []doctor.Code
 	for _, f := range report.Findings {

@@ -268,7 +268,7 @@ func (a *app) send(r cutover.Request) string {
 }
 
 func (e *estate) withTool(f func(*groupapi.Client)) {
-	tool, err := groupapi.OpenWith(e.options().Dialer, "127.0.0.1:1")
+	tool, err := groupapi.Open(e.options().Dialer, "127.0.0.1:1")
 	e.must(err)
 	defer tool.Close()
 	f(tool)

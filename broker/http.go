@@ -8,7 +8,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/guard"
 	"github.com/muster-io/muster/broker/internal/telemetry"
 	"github.com/muster-io/muster/internal/base/monitor"
-	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // serveHTTP serves health, metrics and the page, if asked to, until the daemon has stopped
@@ -108,9 +108,4 @@ func sayStarting(w http.ResponseWriter, _ *http.Request) {
 }
 
 // Registry returns the daemon's connection to etcd. It is valid until Close.
-func (d *Daemon) Registry() registry.Store { return d.client }
-
-// CheckRegistryLimits tests whether the etcd behind Registry takes Muster's largest transactions.
-func (d *Daemon) CheckRegistryLimits(ctx context.Context, root registry.Root) error {
-	return d.client.CheckLimits(ctx, root)
-}
+func (d *Daemon) Registry() *etcdclient.Store { return d.client }

@@ -101,12 +101,6 @@ func (t *Table) SetFloor(group, topic string, partition int32, token int64) {
 	t.Raise(group, topic, partition, Fence{Token: token})
 }
 
-// ForgetFloor forgets a partition's floor, the highest fence seen for it, so that the next
-// fence is checked against the owner key. Call it when nobody owns the partition.
-func (t *Table) ForgetFloor(group, topic string, partition int32) {
-	t.forgetFloors(group, func(p registry.TopicPartition) bool { return p.Topic == topic && p.Number == partition })
-}
-
 // ForgetFloors forgets the highest fence seen for each partition of a group, so that later
 // fences are checked against the owner keys. Call it when the group has no members.
 func (t *Table) ForgetFloors(group string) {
@@ -171,16 +165,6 @@ func drop[F any](all map[string]map[registry.TopicPartition]F, group string, whi
 		delete(all, group)
 	}
 	return dropped
-}
-
-// Floors returns for how many partitions, over all groups, the table remembers an owner's
-// [Fence].
-func (t *Table) Floors() int {
-	n := 0
-	for _, of := range t.floors {
-		n += len(of)
-	}
-	return n
 }
 
 // Admission is a table's verdict on a fence, without reading the registry.

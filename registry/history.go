@@ -142,33 +142,6 @@ func ParseHistory(kv KV) (HistoryRecord, error) {
 	return rec, nil
 }
 
-// A HistoryEntry is a HistoryRecord with the revision of the transaction that wrote it. If
-// that transaction claimed partitions, the revision is also their fencing token.
-type HistoryEntry struct {
-	Revision int64
-	HistoryRecord
-}
-
-// ReadHistory returns the entries of a group's history, oldest first, and an error for each
-// that it cannot read. It orders them by transaction, not by the members' clocks. Entries that
-// were restored from a backup are in the order of their keys.
-func ReadHistory(ctx context.Context, st Store, group GroupPaths) (list []HistoryEntry, bad []error, err error) {
-	kvs, _, err := List(ctx, st, group.History(), 0)
-	if err != nil {
-		return nil, nil, fmt.Errorf("list history: %w", err)
-	}
-	for _, kv := range kvs {
-		rec, err := ParseHistory(kv)
-		if err != nil {
-			bad = append(bad, err)
-			continue
-		}
-		list = append(list, HistoryEntry{Revision: kv.CreateRevision, HistoryRecord: rec})
-	}
-	slices.SortStableFunc(list, func(a, b HistoryEntry) int { return cmp.Compare(a.Revision, b.Revision) })
-	return list, bad, nil
-}
-
 // PruneHistory deletes the oldest entries of the group's history until keep are left.
 // Several callers may prune at once, because an entry's place in the order never changes.
 func PruneHistory(ctx context.Context, st Store, group GroupPaths, keep int) error {

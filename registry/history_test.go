@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/muster-io/muster/internal/testkit/historytest"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -72,7 +73,7 @@ func TestHistoryThatWasRestored(t *testing.T) {
 	if err := registry.PruneHistory(t.Context(), st, g, 20); err != nil {
 		t.Fatal(err)
 	}
-	list, _, err := registry.ReadHistory(t.Context(), st, g)
+	list, _, err := historytest.Read(t.Context(), st, g)
 	var got []string
 	for _, e := range list {
 		got = append(got, e.Time)

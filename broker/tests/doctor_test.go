@@ -17,6 +17,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/wait"
+	"github.com/muster-io/muster/offsets/groupapi"
 )
 
 func TestDoctorFindsUnusableLogs(t *testing.T) {
@@ -41,7 +42,7 @@ func TestDoctorFindsUnusableLogs(t *testing.T) {
 	produce(t, k, "orders", 0, "stored")
 	broken.Store(true)
 	k.Produce(t.Context(), &kgo.Record{Topic: "orders", Value: []byte("refused")}, nil)
-	doctor := doctor.Doctor{Store: st, Ask: doctor.Network, Settle: time.Millisecond}
+	doctor := doctor.Doctor{Store: st, Etcd: st, Ask: doctor.Network(groupapi.Dialer{}), Settle: time.Millisecond}
 	wait.For(t, func() string {
 		r, err := doctor.Examine(t.Context())
 		must(t, err)

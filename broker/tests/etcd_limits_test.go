@@ -22,6 +22,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/etcdtest"
 	"github.com/muster-io/muster/internal/testkit/wait"
+	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -98,7 +99,7 @@ func TestLimitsOfEtcdAreLoweredUnderADaemon(t *testing.T) {
 		t.Errorf("%d offsets are stored, want 80", n)
 	}
 
-	report, err := (&doctor.Doctor{Store: st, Ask: doctor.Network, Settle: time.Millisecond, CheckLimits: st.CheckLimits}).Examine(t.Context())
+	report, err := (&doctor.Doctor{Store: st, Ask: doctor.Network(groupapi.Dialer{}), Settle: time.Millisecond, Etcd: st}).Examine(t.Context())
 	must(t, err)
 	if report.Healthy || !slices.ContainsFunc(report.Findings, func(f doctor.Finding) bool { return strings.Contains(f.What, "--max-txn-ops=128") }) {
 		t.Errorf("the doctor finds %+v", report.Findings)

@@ -87,7 +87,7 @@ func TestOnlyTheBackupOfAnExternalEtcdLeavesKeysOut(t *testing.T) {
 			t.Errorf("%s, the backup has the key: %t", when, has)
 		}
 		wait.For(t, func() string {
-			report, err := (&doctor.Doctor{Store: d.Registry(), Ask: doctor.NetworkWith(d.Dialer())}).Examine(t.Context())
+			report, err := (&doctor.Doctor{Store: d.Registry(), Etcd: d.Registry(), Ask: doctor.Network(d.Dialer())}).Examine(t.Context())
 			must(t, err)
 			said := ""
 			for _, f := range report.Findings {

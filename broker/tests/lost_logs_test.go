@@ -86,7 +86,7 @@ func reuseOffsetsOf(t *testing.T, dir string) {
 
 func groupClient(t *testing.T, d *broker.Daemon) *groupapi.Client {
 	t.Helper()
-	c, err := groupapi.Open(d.Address())
+	c, err := groupapi.Open(groupapi.Dialer{}, d.Address())
 	must(t, err)
 	t.Cleanup(c.Close)
 	return c
@@ -140,7 +140,7 @@ func statusNames(t *testing.T, st registry.Store, want ...string) {
 // doctorNames waits until the doctor reports a lost log for exactly these groups.
 func doctorNames(t *testing.T, st registry.Store, want ...string) {
 	t.Helper()
-	examiner := doctor.Doctor{Store: st, Ask: doctor.Network, Settle: time.Millisecond}
+	examiner := doctor.Doctor{Store: st, Ask: doctor.Network(groupapi.Dialer{}), Settle: time.Millisecond}
 	wait.For(t, func() string {
 		r, err := examiner.Examine(t.Context())
 		if err != nil {
@@ -823,7 +823,7 @@ func TestOffsetFromBeforeALossBringsItsMarkBack(t *testing.T) {
 		t.Helper()
 		c := groupClient(t, d)
 		stores := transfer.Stores{Registry: st, Topic: c}
-		plan, _, err := stores.PlanUndo(t.Context(), group, c)
+		plan, _, err := stores.PlanUndo(t.Context(), group, c, transfer.UseAsGiven)
 		must(t, err)
 		must(t, stores.Execute(t.Context(), plan, transfer.Execution{Now: time.Now(), Wait: patience}))
 	}

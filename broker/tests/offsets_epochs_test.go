@@ -119,7 +119,7 @@ func TestExportAndImportCarryTheEpochWithinItsTopic(t *testing.T) {
 		must(t, err)
 		var file bytes.Buffer
 		must(t, transfer.Write(&file, transfer.FormatJSON, lines))
-		in.Lines, err = transfer.Read(strings.NewReader(strings.NewReplacer(append(change, `"`+from+`"`, `"`+group+`"`)...).Replace(file.String())))
+		in.Lines, _, err = transfer.Parse(strings.NewReader(strings.NewReplacer(append(change, `"`+from+`"`, `"`+group+`"`)...).Replace(file.String())), "")
 		must(t, err)
 		in.Into = both
 		_, err = r.Import(t.Context(), in)
@@ -161,7 +161,7 @@ func TestResetUndoAndDeletionDropTheEpoch(t *testing.T) {
 	r.wantInRegistry("g", -1)
 
 	r.commit("g", 3, r.id)
-	plan, _, err := r.PlanUndo(t.Context(), "g", groupClient(t, r.d))
+	plan, _, err := r.PlanUndo(t.Context(), "g", groupClient(t, r.d), transfer.UseAsGiven)
 	must(t, err)
 	must(t, r.Execute(t.Context(), plan, transfer.Execution{Now: time.Now(), Wait: patience}))
 	r.wantInRegistry("g", -1)

@@ -81,7 +81,7 @@ func TestKafkaClientsSeeRegistryOffsets(t *testing.T) {
 
 	// Muster's tools keep the stores apart.
 	fill("tools")
-	tool, err := groupapi.Open(d.Address())
+	tool, err := groupapi.Open(groupapi.Dialer{}, d.Address())
 	must(t, err)
 	defer tool.Close()
 	if got, err := tool.Fetch(t.Context(), "tools"); err != nil || len(got["tools"]) != 1 {

@@ -431,7 +431,7 @@ func TestZooKeeperMemberStartsAtTheLastCommit(t *testing.T) {
 // wantDescribed checks the offset of partition 0 that groups describe shows.
 func (g *movingGroup) wantDescribed(when string, want int64) {
 	g.t.Helper()
-	topic, err := groupapi.Open(g.live[g.other].Address())
+	topic, err := groupapi.Open(groupapi.Dialer{}, g.live[g.other].Address())
 	must(g.t, err)
 	defer topic.Close()
 	d, _, err := groups.Describe(g.t.Context(), g.st, "", "g", nil, topic)

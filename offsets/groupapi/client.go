@@ -72,19 +72,13 @@ type Dialer = client.Dialer
 // like the zero Dialer, once st has shown that it is no daemon's. It is usable until st is closed.
 func NewDialer(st registry.Store, root registry.Root) Dialer { return client.NewDialer(st, root) }
 
-// Open returns a client of the cluster at seeds (host:port). It connects on first use.
-// Without seeds it fails with registry.ErrNoBroker. For a cluster with ACLs, use [OpenWith] and [NewDialer].
-func Open(seeds ...string) (*Client, error) { return OpenWith(Dialer{}, seeds...) }
-
-// OpenWith is like Open, but connects through d.
-func OpenWith(d Dialer, seeds ...string) (*Client, error) { return open(d, seeds, false) }
+// Open returns a client of the cluster at seeds (host:port). It connects through d, on first use.
+// Without seeds it fails with registry.ErrNoBroker. A cluster with ACLs needs a Dialer from [NewDialer].
+func Open(d Dialer, seeds ...string) (*Client, error) { return open(d, seeds, false) }
 
 // OpenKafka is like Open, but also works with Kafka 0.8.2 and 0.9, which cannot report
 // their versions. It takes twice as long to give up on a silent broker.
-func OpenKafka(seeds ...string) (*Client, error) { return OpenKafkaWith(Dialer{}, seeds...) }
-
-// OpenKafkaWith is like OpenKafka, but connects through d.
-func OpenKafkaWith(d Dialer, seeds ...string) (*Client, error) { return open(d, seeds, true) }
+func OpenKafka(d Dialer, seeds ...string) (*Client, error) { return open(d, seeds, true) }
 
 func open(d Dialer, seeds []string, legacy bool) (*Client, error) {
 	// Daemons serve this client id from the topic alone.
@@ -94,10 +88,6 @@ func open(d Dialer, seeds []string, legacy bool) (*Client, error) {
 	}
 	return &Client{cluster: cluster}, nil
 }
-
-// Redirect makes the client dial another address for each of the advertised ones. Call it
-// before the first question.
-func (c *Client) Redirect(addresses map[string]string) { c.cluster.Dialer.Redirects = addresses }
 
 // Close ends the connections.
 func (c *Client) Close() { c.cluster.Close() }

@@ -50,7 +50,7 @@ func listen(t *testing.T) net.Listener {
 
 func port(l net.Listener) int32 { return int32(l.Addr().(*net.TCPAddr).Port) }
 
-func (k kafka) start(t *testing.T, open func(...string) (*groupapi.Client, error)) *groupapi.Client {
+func (k kafka) start(t *testing.T, open func(groupapi.Dialer, ...string) (*groupapi.Client, error)) *groupapi.Client {
 	k.self = listen(t)
 	go func() {
 		for {
@@ -65,7 +65,7 @@ func (k kafka) start(t *testing.T, open func(...string) (*groupapi.Client, error
 	if k.frozen != nil {
 		seeds = []string{k.frozen.Addr().String(), seeds[0]}
 	}
-	c, err := open(seeds...)
+	c, err := open(groupapi.Dialer{}, seeds...)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -37,7 +37,7 @@ func TestCoordinatorThatWaitsForALeaderIsNotSilent(t *testing.T) {
 		dial := func(ctx context.Context, address string) (net.Conn, error) {
 			return network.DialContext(ctx, "tcp", address)
 		}
-		c, err := groupapi.OpenWith(groupapi.Dialer{Dial: dial}, kafka.ListenAddrs()...)
+		c, err := groupapi.Open(groupapi.Dialer{Dial: dial}, kafka.ListenAddrs()...)
 		if err != nil {
 			t.Fatal(err)
 		}

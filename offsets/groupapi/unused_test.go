@@ -21,7 +21,7 @@ func TestCheckUnusedAtKafka(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer kafka.Close()
-	c, err := groupapi.OpenKafka(kafka.ListenAddrs()...)
+	c, err := groupapi.OpenKafka(groupapi.Dialer{}, kafka.ListenAddrs()...)
 	if err != nil {
 		t.Fatal(err)
 	}

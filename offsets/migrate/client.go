@@ -37,7 +37,7 @@ func NewCoordinatorWith(d groupapi.Dialer, seeds ...string) (*Coordinator, error
 	if err != nil {
 		return nil, err
 	}
-	groups, err := groupapi.OpenWith(d, seeds...)
+	groups, err := groupapi.Open(d, seeds...)
 	if err != nil {
 		cluster.Close()
 		return nil, err

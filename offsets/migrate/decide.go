@@ -376,9 +376,6 @@ func namesOf(list []registry.Partition) string {
 
 func nameInMessage(p registry.Partition) string { return safetext.Partition(p.Topic, p.Number) }
 
-// NameOf returns a partition's name as Kafka writes it, such as orders-0. Muster's messages write orders:0.
-func NameOf(p registry.Partition) string { return fmt.Sprintf("%s-%d", p.Topic, p.Number) }
-
 // some names the first few of a list.
 func some(names []string) string {
 	return safetext.List(names, shownNames)

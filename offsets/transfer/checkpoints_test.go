@@ -40,7 +40,7 @@ func TestResetChangesOnlyACheckpointWithoutOwner(t *testing.T) {
 		}
 		w.checkpointAfter(w.execute(plan(transfer.ToEarliest), 0), nil, "40")
 		w.checkpointAfter(w.execute(plan(transfer.ToOffset(7)), 0), nil, "7")
-		undo, _, err := w.PlanUndo(w.t.Context(), "g", w.logs)
+		undo, _, err := w.PlanUndo(w.t.Context(), "g", w.logs, transfer.UseAsGiven)
 		w.checkpointAfter(err, nil, "7")
 		w.checkpointAfter(w.execute(undo, 0), nil, "40")
 

@@ -4,24 +4,15 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
-// classicDescriber is optionally implemented by a Topic.
-type classicDescriber interface {
-	DescribeClassic(ctx context.Context, groups ...string) map[string]groupapi.Classic
-}
-
-var _ classicDescriber = (*groupapi.Client)(nil)
-
 // readClassicMembers adds the members that the coordinator has, and their partitions.
 func (g *groupOffsets) readClassicMembers(ctx context.Context, topic Topic) {
-	describer, ok := topic.(classicDescriber)
-	if !ok || !g.classic {
+	if topic == nil || !g.classic {
 		return
 	}
-	found := describer.DescribeClassic(ctx, g.group)[g.group]
+	found := topic.DescribeClassic(ctx, g.group)[g.group]
 	if found.Err != nil {
 		g.bad = append(g.bad, fmt.Errorf("the members of group %s are unknown: %w", g.group, found.Err))
 		return

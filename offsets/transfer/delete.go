@@ -172,13 +172,10 @@ func (s Stores) loadRunning(ctx context.Context, d Deletion, inUse error) (*grou
 // kafkaMembers returns the Kafka clients that the coordinator describes. The coordinator refuses a deletion only for
 // their topics, so without this look a refused deletion would remove the other topics' offsets.
 func (s Stores) kafkaMembers(ctx context.Context, group string) []groupapi.ClassicMember {
-	c, can := s.Topic.(interface {
-		DescribeClassic(ctx context.Context, groups ...string) map[string]groupapi.Classic
-	})
-	if !can {
+	if s.Topic == nil {
 		return nil
 	}
-	return c.DescribeClassic(ctx, group)[group].Members
+	return s.Topic.DescribeClassic(ctx, group)[group].Members
 }
 
 // readersOf names the members that may subscribe to a topic, or else the owners of its partitions.

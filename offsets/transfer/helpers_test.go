@@ -92,17 +92,32 @@ func (l logs) Logs(_ context.Context, partitions []registry.TopicPartition, time
 	for _, p := range partitions {
 		if log, ok := l[p.String()]; ok {
 			found[p] = map[int64]int64{groupapi.Earliest: log[0], groupapi.Latest: log[1]}[time]
-			if time >= 0 {
-				found[p] = log[2]
-			}
 		}
 	}
 	return found
 }
 
+func (l logs) TimedStarts(_ context.Context, partitions []registry.TopicPartition, _ time.Time) (map[registry.TopicPartition]groupapi.TimedStart, error) {
+	found := map[registry.TopicPartition]groupapi.TimedStart{}
+	for _, p := range partitions {
+		if log, ok := l[p.String()]; ok {
+			found[p] = groupapi.TimedStart{Offset: log[2]}
+		}
+	}
+	return found, nil
+}
+
+func (l logs) StableEnds(ctx context.Context, partitions []registry.TopicPartition) (map[registry.TopicPartition]int64, error) {
+	return l.Logs(ctx, partitions, groupapi.Latest), nil
+}
+
+func (l logs) Ends(ctx context.Context, partitions []registry.TopicPartition, _ func(registry.TopicPartition) []int64, _ *groupapi.Probes) (groupapi.Ends, error) {
+	return groupapi.Ends{Offsets: l.Logs(ctx, partitions, groupapi.Latest)}, nil
+}
+
 func lines(t *testing.T, text string) []transfer.Line {
 	t.Helper()
-	list, err := transfer.Read(strings.NewReader(text))
+	list, _, err := transfer.Parse(strings.NewReader(text), "")
 	if err != nil {
 		t.Fatal(err)
 	}

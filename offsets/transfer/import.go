@@ -39,8 +39,8 @@ type Import struct {
 	// Backwards lets an offset that is there be replaced by a smaller one. Else it is kept.
 	Backwards bool
 	DryRun    bool
-	// Logs reports the logs that the offsets must lie in. If it is nil, the Topic is asked
-	// if it is an Asker. Without either, all offsets are written Unchecked.
+	// Logs reports the logs that the offsets must lie in. If it is nil, the Topic is asked.
+	// Without either, all offsets are written Unchecked.
 	Logs       Asker
 	OutOfRange OutOfRange
 	// ToEarliest writes the log start instead of each line's offset, and also to the other
@@ -123,7 +123,7 @@ func (s Stores) Import(ctx context.Context, in Import) ([]Imported, error) {
 		return nil, err
 	}
 	if in.Logs == nil {
-		in.Logs, _ = s.Topic.(Asker)
+		in.Logs = s.Topic
 	}
 	need := in.missing(topics)
 	if in.ToEarliest {

@@ -91,7 +91,7 @@ func ToKafka(ctx context.Context, kafka Topic, in Import) ([]Imported, error) {
 		return nil, err
 	}
 	if in.Logs == nil {
-		in.Logs, _ = kafka.(Asker)
+		in.Logs = kafka
 	}
 	jobs := []*job{{Import: in, target: topicTarget{kafka, storeKafka}, lines: in.Lines, exists: exists, ids: ids}}
 	if err := planJobs(ctx, jobs); err != nil {

@@ -53,12 +53,6 @@ func (l Line) epochIn(topicID uuid.UUID) int32 {
 	return *l.Epoch
 }
 
-// Document is a file in JSON.
-type Document struct {
-	Version int32  `json:"version"`
-	Offsets []Line `json:"offsets"`
-}
-
 // documentVersion is the only one there is.
 const documentVersion = 1
 

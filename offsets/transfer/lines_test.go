@@ -33,7 +33,7 @@ func TestFilesComeBack(t *testing.T) {
 		if err := transfer.Write(&b, f, want); err != nil {
 			t.Fatal(err)
 		}
-		got, err := transfer.Read(strings.NewReader(b.String()))
+		got, _, err := transfer.Parse(strings.NewReader(b.String()), "")
 		if err != nil || len(got) != len(want) {
 			t.Fatalf("%s: %d lines, %v", f, len(got), err)
 		}
@@ -74,13 +74,13 @@ func TestFilesRefused(t *testing.T) {
 		`{"version":1,"offsets":[`:                        "JSON",
 		`{"version":1,"offsets":[{"group":"g","topic":"t","partition":0,"offset":1,"store":"x"}]}`: `store "x"`,
 	} {
-		got, err := transfer.Read(strings.NewReader(text))
+		got, _, err := transfer.Parse(strings.NewReader(text), "")
 		if !errors.Is(err, transfer.ErrFormat) || !strings.Contains(err.Error(), says) {
 			t.Errorf("%q: %v, %v; want %q", text, got, err, says)
 		}
 	}
-	for text, n := range map[string]int{"": 0, "\n\n": 0, good: 1, good + "\n \n": 1, strings.ReplaceAll(good, "\n", "\r\n"): 1} {
-		if got, err := transfer.Read(strings.NewReader(text)); err != nil || len(got) != n {
+	for text, n := range map[string]int{good: 1, good + "\n \n": 1, strings.ReplaceAll(good, "\n", "\r\n"): 1} {
+		if got, _, err := transfer.Parse(strings.NewReader(text), ""); err != nil || len(got) != n {
 			t.Errorf("%q: %v, %v", text, got, err)
 		}
 	}
@@ -92,7 +92,7 @@ func FuzzRead(f *testing.F) {
 	f.Add("GROUP,TOPIC,PARTITION,OFFSET\n\"g\n\",t,0,1\n")
 	f.Add("GROUP TOPIC PARTITION NEW-OFFSET\na b   t 0 1\n")
 	f.Fuzz(func(t *testing.T, text string) {
-		got, err := transfer.Read(strings.NewReader(text))
+		got, _, err := transfer.Parse(strings.NewReader(text), "")
 		if err != nil && !errors.Is(err, transfer.ErrFormat) {
 			t.Errorf("%v", err)
 		}

@@ -29,15 +29,6 @@ var (
 	errPartial      = errors.New("the file is incomplete, because a broker did not answer when it was written")
 )
 
-// Read is like Parse for a file that names its groups, but accepts an empty file.
-func Read(r io.Reader) ([]Line, error) {
-	lines, _, err := Parse(r, "")
-	if errors.Is(err, errEmpty) {
-		return nil, nil
-	}
-	return lines, err
-}
-
 // Parse reads a file of offsets: any Format, the JSON of a Comparison or Lag, or a table
 // from Muster, kafka-consumer-groups or ConsumerOffsetChecker. Offsets without a group get
 // the given one. The notes are for the user.

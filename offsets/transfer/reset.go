@@ -74,13 +74,6 @@ func ToTime(at Place) (int64, bool, string) {
 	return at.Timed, true, at.timeDoubt
 }
 
-// A timeAsker is an Asker that can read records.
-type timeAsker interface {
-	TimedStarts(ctx context.Context, partitions []registry.TopicPartition, at time.Time) (map[registry.TopicPartition]groupapi.TimedStart, error)
-}
-
-var _ timeAsker = (*groupapi.Client)(nil)
-
 // timedStarts are the places of a time in some logs.
 type timedStarts struct {
 	found map[registry.TopicPartition]groupapi.TimedStart
@@ -92,16 +85,7 @@ func askTime(ctx context.Context, logs Asker, known extents, at *time.Time) (t t
 	if at == nil || len(known.ends) == 0 {
 		return t
 	}
-	partitions := slices.Collect(maps.Keys(known.ends))
-	if asker, ok := logs.(timeAsker); ok {
-		t.found, t.err = asker.TimedStarts(ctx, partitions, *at)
-		return t
-	}
-	t.found = map[registry.TopicPartition]groupapi.TimedStart{}
-	// Negative times have special meanings, such as the log end.
-	for p, offset := range logs.Logs(ctx, partitions, max(0, at.UnixMilli())) {
-		t.found[p] = groupapi.TimedStart{Offset: offset}
-	}
+	t.found, t.err = logs.TimedStarts(ctx, slices.Collect(maps.Keys(known.ends)), *at)
 	return t
 }
 
@@ -607,19 +591,14 @@ func (b pair) choose(rule position.Rule) *int64 {
 	return b.registry
 }
 
-// PlanUndo is PlanUndoWith for UseAsGiven: it only notes offsets outside the log.
-func (s Stores) PlanUndo(ctx context.Context, group string, logs Asker) (*Plan, *registry.LastReset, error) {
-	return s.PlanUndoWith(ctx, group, logs, UseAsGiven)
-}
-
 // noResetError is ErrNotFound for callers. It has its own text, because the group may well have offsets.
 type noResetError struct{}
 
 func (noResetError) Error() string { return "no reset is recorded" }
 func (noResetError) Unwrap() error { return ErrNotFound }
 
-// PlanUndoWith works out how the last reset of a group is undone; nothing is written.
-func (s Stores) PlanUndoWith(ctx context.Context, group string, logs Asker, choice OutOfRange) (*Plan, *registry.LastReset, error) {
+// PlanUndo works out how the last reset of a group is undone; nothing is written.
+func (s Stores) PlanUndo(ctx context.Context, group string, logs Asker, choice OutOfRange) (*Plan, *registry.LastReset, error) {
 	g, err := s.loadStable(ctx, group)
 	if err != nil {
 		return nil, nil, err

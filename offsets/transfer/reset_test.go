@@ -95,7 +95,7 @@ func TestUndo(t *testing.T) {
 	w.commit("g", partition(1, 0), "10")
 	w.commit("g", registry.Partition{Topic: "gone", Home: 3}, "4")
 	w.logs = logs{"orders/0": {5, 100}, "orders/1": {0, 20}, "orders/2": {0, 7}}
-	if _, _, err := w.PlanUndo(t.Context(), "g", w.logs); !errors.Is(err, transfer.ErrNotFound) || !strings.HasSuffix(err.Error(), "group g: no reset is recorded") {
+	if _, _, err := w.PlanUndo(t.Context(), "g", w.logs, transfer.UseAsGiven); !errors.Is(err, transfer.ErrNotFound) || !strings.HasSuffix(err.Error(), "group g: no reset is recorded") {
 		t.Errorf("there was no reset: %v", err)
 	}
 	plan := w.plan(transfer.Reset{Aim: transfer.ToLatest})
@@ -106,7 +106,7 @@ func TestUndo(t *testing.T) {
 		t.Errorf("%s\nwant %s", told(plan), want)
 	}
 	for _, want := range []string{"10 none none", "100 20 7", "10 none none"} {
-		plan, last, err := w.PlanUndo(t.Context(), "g", w.logs)
+		plan, last, err := w.PlanUndo(t.Context(), "g", w.logs, transfer.UseAsGiven)
 		if err != nil || last.By != "me@here" {
 			t.Fatal(err, last)
 		}

@@ -106,7 +106,7 @@ func TestUndoOfAResetForward(t *testing.T) {
 				t.Fatal(err)
 			}
 			co.set(20) // the group was in the topic for a while
-			plan, _, err := w.PlanUndo(t.Context(), "g", w.logs)
+			plan, _, err := w.PlanUndo(t.Context(), "g", w.logs, transfer.UseAsGiven)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -197,7 +197,7 @@ func resetThatIsInterrupted(t *testing.T) {
 	}
 	w.commit("g", partition(2, 1), "20")
 	undo := func() *transfer.Plan {
-		plan, _, err := w.PlanUndo(t.Context(), "g", w.logs)
+		plan, _, err := w.PlanUndo(t.Context(), "g", w.logs, transfer.UseAsGiven)
 		if err != nil {
 			t.Fatal(err)
 		}

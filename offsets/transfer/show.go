@@ -200,6 +200,9 @@ func (t *Total) add(offset, lag *int64) {
 // Asker tells of logs; *groupapi.Client is one.
 type Asker interface {
 	Logs(ctx context.Context, partitions []registry.TopicPartition, time int64) map[registry.TopicPartition]int64
+	TimedStarts(ctx context.Context, partitions []registry.TopicPartition, at time.Time) (map[registry.TopicPartition]groupapi.TimedStart, error)
+	StableEnds(ctx context.Context, partitions []registry.TopicPartition) (map[registry.TopicPartition]int64, error)
+	Ends(ctx context.Context, partitions []registry.TopicPartition, readers func(registry.TopicPartition) []int64, probes *groupapi.Probes) (groupapi.Ends, error)
 }
 
 // Lag compares both stores of a group with the logs. Records that cannot be read are

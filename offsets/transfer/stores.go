@@ -82,9 +82,12 @@ type Stores struct {
 
 // Topic is the topic of offsets, of our daemons or of a Kafka; *groupapi.Client is one.
 type Topic interface {
+	Asker
 	Groups(ctx context.Context) ([]groupapi.Group, error)
 	CheckUnused(ctx context.Context, group string) error
 	Fetch(ctx context.Context, groups ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, error)
+	FetchStable(ctx context.Context, groups ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, error)
+	DescribeClassic(ctx context.Context, groups ...string) map[string]groupapi.Classic
 	Commit(ctx context.Context, group string, list map[registry.TopicPartition]groupapi.Offset) error
 	Replace(ctx context.Context, group string, list map[registry.TopicPartition]groupapi.Offset, seen map[registry.TopicPartition]int64) (changed []registry.TopicPartition, err error)
 	DeleteOffsets(ctx context.Context, group string, list []registry.TopicPartition) error

@@ -22,6 +22,7 @@ import (
 
 // topic is the topic of offsets, in which a group has them by partition.
 type topic struct {
+	logs
 	groups map[string]map[registry.TopicPartition]int64
 	before func() // is called ahead of a commit, once
 }
@@ -47,6 +48,12 @@ func (t *topic) Fetch(_ context.Context, groups ...string) (map[string]map[regis
 	}
 	return found, nil
 }
+
+func (t *topic) FetchStable(ctx context.Context, groups ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, error) {
+	return t.Fetch(ctx, groups...)
+}
+
+func (t *topic) DescribeClassic(context.Context, ...string) map[string]groupapi.Classic { return nil }
 
 func (t *topic) Commit(_ context.Context, group string, list map[registry.TopicPartition]groupapi.Offset) error {
 	if f := t.before; f != nil {
@@ -110,6 +117,7 @@ func newTwo(t *testing.T) (*world, *topic) {
 	co := &topic{groups: map[string]map[registry.TopicPartition]int64{}}
 	w.Topic = co
 	w.logs = logs{"orders/0": {0, 1000}, "orders/1": {0, 1000}, "orders/2": {0, 1000}}
+	co.logs = w.logs
 	return w, co
 }
 
@@ -196,7 +204,7 @@ func TestResetAndTheStoreThatIsNotUsed(t *testing.T) {
 				if err := w.execute(plan, time.Minute); err != nil || w.both(co) != c.back {
 					t.Errorf("reset: %v: %s, want %s; %s", err, w.both(co), c.back, told(plan))
 				}
-				plan, _, err := w.PlanUndo(t.Context(), "g", w.logs)
+				plan, _, err := w.PlanUndo(t.Context(), "g", w.logs, transfer.UseAsGiven)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -263,7 +271,7 @@ func TestUndoAfterTheGroupHasMoved(t *testing.T) {
 		w.commit("g", partition(1, 0), "20")
 		co.set(20)
 		w.phase(c.to)
-		plan, _, err := w.PlanUndo(t.Context(), "g", w.logs)
+		plan, _, err := w.PlanUndo(t.Context(), "g", w.logs, transfer.UseAsGiven)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -405,7 +413,7 @@ func TestUndoOfAFormerTopic(t *testing.T) {
 		if value != "" {
 			w.put(root.Topic("orders"), value)
 		}
-		plan, _, err := w.PlanUndo(t.Context(), "g", w.logs)
+		plan, _, err := w.PlanUndo(t.Context(), "g", w.logs, transfer.UseAsGiven)
 		if err != nil || told(plan) != "orders/0 ->left left" || show(plan.Rows[0].Note) != want {
 			t.Errorf("%v: %s, %s", err, told(plan), show(plan.Rows[0].Note))
 		}
@@ -511,7 +519,7 @@ func TestUndoOfWhatAnOwnerCommittedElsewhere(t *testing.T) {
 		if err := w.execute(plan, time.Minute); err != nil || w.both(co) != "20 20" {
 			t.Errorf("reset: %v: %s", err, w.both(co))
 		}
-		plan, _, err := w.PlanUndo(t.Context(), "g", w.logs)
+		plan, _, err := w.PlanUndo(t.Context(), "g", w.logs, transfer.UseAsGiven)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -602,7 +610,7 @@ func TestTheStoreOfTheMembersCounts(t *testing.T) {
 			if err := w.execute(plan, time.Minute); err != nil || w.both(co) != "95 95" {
 				t.Errorf("%s: shift: %s, %v", store, w.both(co), err)
 			}
-			plan, _, err := w.PlanUndo(t.Context(), "g", w.logs)
+			plan, _, err := w.PlanUndo(t.Context(), "g", w.logs, transfer.UseAsGiven)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -10,35 +10,15 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// A StableTopic is a Topic that can wait for pending offsets. Resets and imports then do, because
-// they decide by what they read.
-type StableTopic interface {
-	Topic
-	FetchStable(ctx context.Context, groups ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, error)
-}
-
-// An EndAsker is an Asker that knows of transactions. Lag then omits markers, and a reset to the
-// end of a log stops before an open transaction.
-type EndAsker interface {
-	Asker
-	StableEnds(ctx context.Context, partitions []registry.TopicPartition) (map[registry.TopicPartition]int64, error)
-	Ends(ctx context.Context, partitions []registry.TopicPartition, readers func(registry.TopicPartition) []int64, probes *groupapi.Probes) (groupapi.Ends, error)
-}
-
-var (
-	_ StableTopic = (*groupapi.Client)(nil)
-	_ EndAsker    = (*groupapi.Client)(nil)
-)
-
-// stable returns t with a Fetch that waits for pending offsets, if it can.
+// stable returns t with a Fetch that waits for pending offsets. Resets and imports do, because they decide by what they read.
 func stable(t Topic) Topic {
-	if s, ok := t.(StableTopic); ok {
-		return waitingTopic{s}
+	if t == nil {
+		return nil
 	}
-	return t
+	return waitingTopic{t}
 }
 
-type waitingTopic struct{ StableTopic }
+type waitingTopic struct{ Topic }
 
 func (t waitingTopic) Fetch(ctx context.Context, groups ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, error) {
 	return t.FetchStable(ctx, groups...)
@@ -52,20 +32,18 @@ func (s Stores) loadStable(ctx context.Context, group string) (*groupOffsets, er
 
 // stableEnds returns the last stable offsets of the logs whose ends are known.
 func stableEnds(ctx context.Context, logs Asker, known extents) map[registry.TopicPartition]int64 {
-	asker, ok := logs.(EndAsker)
-	if !ok || len(known.ends) == 0 {
+	if len(known.ends) == 0 {
 		return known.ends
 	}
 	ctx, cancel := context.WithTimeout(ctx, askLimit)
 	defer cancel()
-	found, _ := asker.StableEnds(ctx, slices.Collect(maps.Keys(known.ends))) // the plan refuses the others
+	found, _ := logs.StableEnds(ctx, slices.Collect(maps.Keys(known.ends))) // the plan refuses the others
 	return found
 }
 
 // askEnds returns the ends of the logs, with what the group's offsets need for their lag.
 func (g *groupOffsets) askEnds(ctx context.Context, logs Asker, known extents) groupapi.Ends {
-	asker, ok := logs.(EndAsker)
-	if !ok || len(known.ends) == 0 {
+	if len(known.ends) == 0 {
 		return groupapi.Ends{Offsets: known.ends}
 	}
 	readers := map[registry.TopicPartition][]int64{}
@@ -78,6 +56,6 @@ func (g *groupOffsets) askEnds(ctx context.Context, logs Asker, known extents) g
 	ctx, cancel := context.WithTimeout(ctx, askLimit)
 	defer cancel()
 	// The lag of a log that is left out is shown as unknown.
-	ends, _ := asker.Ends(ctx, slices.Collect(maps.Keys(known.ends)), func(p registry.TopicPartition) []int64 { return readers[p] }, nil)
+	ends, _ := logs.Ends(ctx, slices.Collect(maps.Keys(known.ends)), func(p registry.TopicPartition) []int64 { return readers[p] }, nil)
 	return ends
 }

@@ -41,16 +41,7 @@ func ParseZooKeeper(text string) (servers []string, chroot string, err error) {
 
 // FromZooKeeper reads the offsets of groups, or if none are named of all, from the
 // ZooKeeper of a Kafka. progress, if not nil, is told how many nodes were read so far.
-func FromZooKeeper(ctx context.Context, address string, progress func(nodes int), groups ...string) (*ZooKeeper, error) {
-	return FromZooKeeperWith(ctx, address, ZooKeeperLogin{}, progress, groups...)
-}
-
-// A ZooKeeperLogin says how to log in to a ZooKeeper. It has two fields, which may be nil:
-// TLS, a func(host string) *tls.Config, and Digest, a func() (string, error) that returns USER:PASSWORD.
-type ZooKeeperLogin = oldzk.Login
-
-// FromZooKeeperWith is FromZooKeeper for a ZooKeeper with TLS or a password.
-func FromZooKeeperWith(ctx context.Context, address string, login ZooKeeperLogin, progress func(nodes int), groups ...string) (*ZooKeeper, error) {
+func FromZooKeeper(ctx context.Context, address string, login oldzk.Login, progress func(nodes int), groups ...string) (*ZooKeeper, error) {
 	conn, err := oldzk.Dial(ctx, address, login)
 	if err != nil {
 		return nil, err

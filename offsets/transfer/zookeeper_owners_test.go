@@ -30,7 +30,7 @@ func TestResetOfAZooKeeperMember(t *testing.T) {
 		},
 		"undo": func(w *world) error {
 			claim(w)
-			plan, _, err := w.PlanUndo(w.t.Context(), "g", w.logs)
+			plan, _, err := w.PlanUndo(w.t.Context(), "g", w.logs, transfer.UseAsGiven)
 			return errors.Join(err, w.execute(plan, time.Minute))
 		},
 		"claimed after the plan": func(w *world) error {

@@ -292,7 +292,7 @@ func (r *relay) awaitRelease() {
 }
 
 func (r *relay) reset(aim transfer.Aim) {
-	c, err := groupapi.Open(shared.daemon.Address())
+	c, err := groupapi.Open(groupapi.Dialer{}, shared.daemon.Address())
 	must(r.t, err)
 	defer c.Close()
 	s := transfer.Stores{Registry: shared.store, Topic: c}

@@ -240,7 +240,7 @@ func (d *driver) createInTopic(ctx context.Context, withheld []registry.Cond, p 
 	if err != nil {
 		return err
 	}
-	daemons, err := groupapi.OpenWith(groupapi.NewDialer(d.store, d.c.cfg.Root), seeds...)
+	daemons, err := groupapi.Open(groupapi.NewDialer(d.store, d.c.cfg.Root), seeds...)
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/historytest"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
@@ -19,9 +20,9 @@ import (
 )
 
 // history is what the group's history tells, in order.
-func (a *arena) history() []registry.HistoryEntry {
+func (a *arena) history() []historytest.Entry {
 	a.t.Helper()
-	list, bad, err := registry.ReadHistory(context.Background(), a.st, a.group)
+	list, bad, err := historytest.Read(context.Background(), a.st, a.group)
 	a.must(errors.Join(append(bad, err)...))
 	return list
 }
@@ -37,7 +38,7 @@ func TestHistory(t *testing.T) {
 		c2 := a.join(membership.Config{ID: "c2"}, nil)
 		a.ownedAs(time.Second, "t/0:c1-0 t/1:c2-0")
 		for _, kv := range a.list(a.group.Owners()) {
-			if !slices.ContainsFunc(a.history(), func(e registry.HistoryEntry) bool {
+			if !slices.ContainsFunc(a.history(), func(e historytest.Entry) bool {
 				return e.Revision == kv.CreateRevision && e.Action == registry.ActionClaimed && strings.HasPrefix(string(kv.Value), e.Member+"-")
 			}) {
 				t.Errorf("history does not tell of %s, claimed at %d", kv.Key, kv.CreateRevision)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-io/muster/internal/group/placement"
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/historytest"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
 )
@@ -34,7 +35,7 @@ func drainOf(member string) placement.Record {
 // allReasons returns the reasons of the history's entries, in order.
 func (a *arena) allReasons() string {
 	synctest.Wait()
-	entries, _, err := registry.ReadHistory(a.t.Context(), a.st, a.group)
+	entries, _, err := historytest.Read(a.t.Context(), a.st, a.group)
 	a.must(err)
 	var list []string
 	for _, e := range entries {

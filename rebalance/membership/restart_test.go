@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/historytest"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
 )
@@ -56,7 +57,7 @@ func (a *arena) registration(id string) (registry.KV, registry.ConsumerRecord) {
 // claims counts the partitions that the history says were claimed.
 func (a *arena) claims() (n int) {
 	synctest.Wait()
-	entries, _, err := registry.ReadHistory(a.t.Context(), a.st, a.group)
+	entries, _, err := historytest.Read(a.t.Context(), a.st, a.group)
 	a.must(err)
 	for _, e := range entries {
 		if e.Action == registry.ActionClaimed {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/historytest"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/logtest"
 	"github.com/muster-io/muster/rebalance"
@@ -100,7 +101,7 @@ func TestRunLeavesAfterAnError(t *testing.T) {
 		if err := stop(); !errors.Is(err, errCut) {
 			t.Errorf("got %v", err)
 		}
-		entries, _, err := registry.ReadHistory(t.Context(), a.st, a.group)
+		entries, _, err := historytest.Read(t.Context(), a.st, a.group)
 		a.must(err)
 		if got := entries[1].Reason; !strings.HasPrefix(got, "leaving; work failed on t:0; error ") {
 			t.Errorf("the history says %s", got)

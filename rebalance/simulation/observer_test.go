@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/testkit/historytest"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/internal/registration"
@@ -490,12 +491,12 @@ func (w *world) recorded() string {
 	if !w.profile.history {
 		return ""
 	}
-	entries, bad, err := registry.ReadHistory(ctx, w.twin, w.group)
+	entries, bad, err := historytest.Read(ctx, w.twin, w.group)
 	w.must(err)
 	if len(bad) > 0 {
 		return bad[0].Error()
 	}
-	told := map[string]registry.HistoryEntry{}
+	told := map[string]historytest.Entry{}
 	for _, e := range entries {
 		for topic, names := range e.Partitions {
 			for _, name := range names {

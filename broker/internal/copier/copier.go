@@ -152,7 +152,7 @@ func (c *Copier) runTerm(ctx context.Context, own *registry.Ownership) (err erro
 		return err
 	}
 	defer t.coordinators.Close()
-	if t.tool, err = groupapi.OpenWith(c.opts.Dialer, c.opts.Address); err != nil {
+	if t.tool, err = groupapi.Open(c.opts.Dialer, c.opts.Address); err != nil {
 		return err
 	}
 	defer t.tool.Close()

@@ -206,7 +206,7 @@ var operations = map[string]func(*scene) error{
 		_, err := s.store.Txn(s.Context(), registry.Txn{Then: []registry.Op{registry.Put(s.paths.LastReset(),
 			[]byte(`{"version":1,"timestamp":"1","by":"ops","registry":{"t":{"0-0":2}},"topic":{"t":{"0-0":2}}}`), 0)}})
 		s.must(err)
-		plan, _, err := s.stores().PlanUndo(s.Context(), s.group, s.tool)
+		plan, _, err := s.stores().PlanUndo(s.Context(), s.group, s.tool, transfer.UseAsGiven)
 		return s.execute(plan, err)
 	},
 	"import": func(s *scene) error { return s.importOffset(8, false) },

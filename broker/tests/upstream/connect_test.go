@@ -116,7 +116,7 @@ func TestWrongLoginFilesStopNothing(t *testing.T) {
 	if err := errors.Join(err, os.Truncate(own.Key, 0), os.Truncate(password, 0)); err != nil {
 		t.Fatal(err)
 	}
-	c, err := groupapi.OpenWith(dialer, kafka.ListenAddrs()...)
+	c, err := groupapi.Open(dialer, kafka.ListenAddrs()...)
 	if err == nil {
 		defer c.Close()
 		_, err = c.Groups(t.Context())

@@ -52,7 +52,7 @@ func startHoldsRig(t *testing.T, opts ...kfake.Opt) *holdsRig {
 
 // with returns a rig for another group.
 func (r *holdsRig) with(t *testing.T, group string) *holdsRig {
-	tool, err := groupapi.Open(r.daemon.Address())
+	tool, err := groupapi.Open(groupapi.Dialer{}, r.daemon.Address())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -62,7 +62,7 @@ func TestSearchesByTimeSkipNoRecordOfUnknownAge(t *testing.T) {
 				t.Errorf("version 1: got %+v, want Kafka's answer %d", got, c.kafkas)
 			}
 
-			tool, err := groupapi.Open(r.daemon.Address())
+			tool, err := groupapi.Open(groupapi.Dialer{}, r.daemon.Address())
 			r.must(err)
 			defer tool.Close()
 			reset := transfer.Reset{Group: "g", Aim: transfer.ToTime, Time: &asked, Only: []transfer.Selection{{Topic: "orders"}}, Store: transfer.Which{Registry: true}}

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/wait"
+	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -175,7 +176,12 @@ func awaitTopic(t *testing.T, st registry.Store, root registry.Root, topic strin
 		if err != nil {
 			t.Fatal(err)
 		}
-		return stated != nil && string(stated.Value) == strconv.Itoa(partitions) && len(groups.AskBrokers(st, root)(t.Context(), list)) == partitions
+		brokers, _, err := registry.LiveBrokers(t.Context(), st, root)
+		if err != nil || stated == nil || string(stated.Value) != strconv.Itoa(partitions) {
+			return false
+		}
+		_, ends := groups.AskLogs(t.Context(), groupapi.NewDialer(st, root), brokers, list)
+		return len(ends) == partitions
 	})
 }
 

@@ -114,7 +114,7 @@ func TestClassicGroupsInTrouble(t *testing.T) {
 	await("no registered consumers are left in this classic group")
 
 	// More groups than one request takes.
-	brokers, err := groupapi.Open(s.daemon.Address())
+	brokers, err := groupapi.Open(groupapi.Dialer{}, s.daemon.Address())
 	s.must(err)
 	defer brokers.Close()
 	names := []string{"g"}

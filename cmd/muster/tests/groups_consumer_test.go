@@ -19,6 +19,7 @@ import (
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/internal/inspect/groups"
+	"github.com/muster-io/muster/internal/testkit/historytest"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -51,7 +52,7 @@ func reconcile(members ...*beater) {
 func (s classicStage) awaitHistory(group string, epoch int32) {
 	s.Helper()
 	s.until("the history has the target", func() bool {
-		list, _, err := registry.ReadHistory(s.Context(), s.st, registry.Root("").Group(group))
+		list, _, err := historytest.Read(s.Context(), s.st, registry.Root("").Group(group))
 		s.must(err)
 		return len(list) > 0 && list[len(list)-1].Generation >= epoch
 	})

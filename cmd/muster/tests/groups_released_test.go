@@ -341,7 +341,7 @@ func (r *recording) showDoctorWithoutWait() {
 		_, table, _ = r.execute(line)
 		_, data, _ = r.execute(line + " -o json")
 	} else {
-		report, err := (&doctor.Doctor{Store: expiredLeases{r.st}, Ask: doctor.Network, Settle: time.Millisecond}).Examine(r.Context())
+		report, err := (&doctor.Doctor{Store: expiredLeases{r.st}, Ask: doctor.Network(groupapi.Dialer{}), Settle: time.Millisecond}).Examine(r.Context())
 		r.must(err)
 		var out, encoded strings.Builder
 		r.must(output.PrintTable(&out, func(w io.Writer) { findings.PrintReport(w, report, false) }))

@@ -19,7 +19,7 @@ import (
 func TestOffsetsCommandsWaitForADaemonThatLacksATopic(t *testing.T) {
 	parallel(t)
 	d := daemontest.Start(t, daemonConfig(t))
-	brokers, err := groupapi.Open(d.Address())
+	brokers, err := groupapi.Open(groupapi.Dialer{}, d.Address())
 	if err != nil {
 		t.Fatal(err)
 	}

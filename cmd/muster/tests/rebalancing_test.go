@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-io/muster/internal/inspect/doctor"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
 )
@@ -39,7 +40,7 @@ func TestDoctorOfAGroupThatRebalances(t *testing.T) {
 	go func() {
 		defer close(examined)
 		for over.Err() == nil {
-			d := &doctor.Doctor{Store: st, Root: root, Ask: doctor.Network, Settle: 5 * time.Second}
+			d := &doctor.Doctor{Store: st, Root: root, Ask: doctor.Network(groupapi.Dialer{}), Settle: 5 * time.Second}
 			r, err := d.Examine(ctx)
 			if errors.Is(err, doctor.ErrSilent) {
 				t.Log("an examination was given up: ", err)

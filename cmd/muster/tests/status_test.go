@@ -22,6 +22,7 @@ import (
 	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/internal/inspect/page"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -265,7 +266,7 @@ func TestSituations(t *testing.T) {
 
 // wantFindings checks that the doctor reports each trouble for which it has a code.
 func wantFindings(t *testing.T, st registry.Store, troubles []groups.Report) {
-	examiner := doctor.Doctor{Store: expiredLeases{st}, Ask: doctor.Network, Settle: time.Millisecond}
+	examiner := doctor.Doctor{Store: expiredLeases{st}, Ask: doctor.Network(groupapi.Dialer{}), Settle: time.Millisecond}
 	report, err := examiner.Examine(t.Context())
 	if err != nil {
 		t.Error(err)

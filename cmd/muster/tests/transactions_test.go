@@ -226,7 +226,7 @@ func TestGroupsWaitForTransactions(t *testing.T) {
 	})
 	c.want(0, "offsets lag shop")
 	c.want(0, "offsets migrate status shop")
-	brokers, err := groupapi.OpenWith(c.daemon.Dialer(), c.daemon.Address())
+	brokers, err := groupapi.Open(c.daemon.Dialer(), c.daemon.Address())
 	bank.must(err)
 	defer brokers.Close()
 	var tools sync.WaitGroup

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/group/history"
+	"github.com/muster-io/muster/internal/testkit/historytest"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -41,9 +42,9 @@ func TestRecordOfADeath(t *testing.T) {
 			}
 			s := newServer(ServerOptions{Store: st, call: patience})
 			s.record([]Session{{Key: key("a:1")}}, time.UnixMilli(5000))
-			list, _, err := registry.ReadHistory(t.Context(), st, group)
+			list, _, err := historytest.Read(t.Context(), st, group)
 			must(t, err)
-			found := slices.ContainsFunc(list, func(e registry.HistoryEntry) bool {
+			found := slices.ContainsFunc(list, func(e historytest.Entry) bool {
 				return e.Member == "a:1" && e.Time == "5000" && e.Departure == history.DiedWatched
 			})
 			if len(list) != c.want || found != (c.entries > 0 && !c.returned) {

@@ -38,7 +38,7 @@ func (c *Client) Describe(ctx context.Context, group string) groupapi.Classic {
 		}
 		seeds, _, err := client.Seeds(ctx, c.Store, c.Root)
 		if err == nil {
-			c.brokers, err = groupapi.OpenWith(client.NewDialer(c.Store, c.Root), seeds...)
+			c.brokers, err = groupapi.Open(client.NewDialer(c.Store, c.Root), seeds...)
 		}
 		if err != nil {
 			return groupapi.Classic{Err: err}
@@ -73,5 +73,5 @@ func (c *Client) Close() {
 
 // Connect returns a client of the brokers, or registry.ErrNoBroker if there are none.
 func Connect(d client.Dialer, brokers map[int32]registry.BrokerRecord) (*groupapi.Client, error) {
-	return groupapi.OpenWith(d, client.SeedsOf(brokers)...)
+	return groupapi.Open(d, client.SeedsOf(brokers)...)
 }

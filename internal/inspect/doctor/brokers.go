@@ -48,22 +48,6 @@ type BrokerTopic struct {
 	Replicas []int32 `json:"replicas"`
 }
 
-// Brokers returns the registered brokers by id, and what could not be read. Each is
-// asked whether it answers.
-func Brokers(ctx context.Context, st registry.Store, root registry.Root) ([]Broker, []error, error) {
-	return BrokersWith(ctx, client.NewDialer(st, root), st, root)
-}
-
-// BrokersWith is like Brokers, but connects through d.
-func BrokersWith(ctx context.Context, d groupapi.Dialer, st registry.Store, root registry.Root) ([]Broker, []error, error) {
-	m, err := readBrokers(ctx, st, root)
-	if err != nil {
-		return nil, nil, err
-	}
-	list, bad := m.askBrokers(ctx, d, st)
-	return list, bad, nil
-}
-
 func (m *model) askBrokers(ctx context.Context, d groupapi.Dialer, st registry.Store) ([]Broker, []error) {
 	d = client.WithRegistry(d, st, m.root)
 	list := make([]Broker, 0, len(m.brokers))

@@ -58,9 +58,7 @@ type Questions struct {
 	timeouts    *timeouts       // set by Network
 }
 
-// Questions returns what Check would like to know.
-func (t Tree) Questions() Questions { return t.read().questions() }
-
+// questions returns what check would like to know.
 func (m *model) questions() Questions {
 	q := Questions{Brokers: map[int32]registry.BrokerRecord{}, led: map[int32][]registry.TopicPartition{},
 		root: m.root, withHome: m.withHome, brokerKeys: map[int32]registry.KV{}}
@@ -107,10 +105,8 @@ func (m *model) knows(p registry.Partition) bool {
 	return ok && home == p.Home
 }
 
-// Check returns all that looks wrong. Some of it is only suspicion, since a
+// check returns all that looks wrong. Some of it is only suspicion, since a
 // registry that changes looks so for a moment: see Confirm.
-func Check(t Tree, p Probes) []Finding { return t.read().check(p) }
-
 func (m *model) check(p Probes) []Finding {
 	c := checker{model: m, probes: p}
 	c.brokersAnswer()

@@ -48,13 +48,6 @@ func (w *world) leadInEtcd(leaders ...int) {
 	}
 }
 
-type storeWithMembers struct {
-	registry.Store
-	n int
-}
-
-func (s storeWithMembers) Members(context.Context) (int, error) { return s.n, nil }
-
 func TestCoordinatorFindings(t *testing.T) {
 	for name, c := range map[string]struct {
 		setting          string
@@ -83,7 +76,7 @@ func TestCoordinatorFindings(t *testing.T) {
 			w := coordinated(t, c.setting)
 			c.plant(w)
 			d := w.doctor()
-			d.Store = storeWithMembers{w.st, 3}
+			d.Etcd = fixedEtcd{members: 3}
 			if c.meanwhile != nil {
 				d.Waiting = func(int, time.Duration) { c.meanwhile(w) }
 			}
@@ -122,7 +115,7 @@ func TestAdviceToMoveToEtcd(t *testing.T) {
 				}
 			}
 			d := w.doctor()
-			d.Store = storeWithMembers{w.st, c.members}
+			d.Etcd = fixedEtcd{members: c.members}
 			r, got := w.examine(d), ""
 			for _, f := range r.Findings {
 				got += f.Do

@@ -14,33 +14,32 @@ import (
 // new member.
 const largeDatabase = 2 << 30
 
-// etcdMembers returns the number of etcd's members, or 0 if the store does not tell.
+// Etcd is what only etcd can tell; *etcdclient.Store is one, and describes the methods.
+type Etcd interface {
+	Members(ctx context.Context) (int, error)
+	Health(ctx context.Context, root registry.Root) (etcdclient.Health, error)
+	CheckLimits(ctx context.Context, root registry.Root) error
+}
+
+// etcdMembers returns the number of etcd's members, or 0 if that is unknown.
 func (d *Doctor) etcdMembers(ctx context.Context) int {
-	store, ok := d.Store.(interface {
-		Members(context.Context) (int, error)
-	})
-	if !ok {
+	if d.Etcd == nil {
 		return 0
 	}
 	ctx, cancel := context.WithTimeout(ctx, silenceLimit)
 	defer cancel()
-	n, _ := store.Members(ctx) // only an advice depends on it
+	n, _ := d.Etcd.Members(ctx) // only an advice depends on it
 	return n
 }
 
-// checkEtcd returns the findings about etcd itself, or none for another kind of store. Callers
-// rely on getting them from Store alone, so etcd is recognized by its methods. open is as in
-// [etcdclient.Health].
+// checkEtcd returns the findings about etcd itself. open is as in [etcdclient.Health].
 func (d *Doctor) checkEtcd(ctx context.Context) (list []Finding, open bool, _ error) {
-	store, ok := d.Store.(interface {
-		Health(context.Context, registry.Root) (etcdclient.Health, error)
-	})
-	if !ok {
+	if d.Etcd == nil {
 		return nil, false, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, silenceLimit)
 	defer cancel()
-	h, err := store.Health(ctx, d.Root)
+	h, err := d.Etcd.Health(ctx, d.Root)
 	if err != nil {
 		return nil, false, err
 	}
@@ -55,10 +54,8 @@ func (d *Doctor) checkEtcd(ctx context.Context) (list []Finding, open bool, _ er
 	if h.NoSpace {
 		add(CodeEtcdFull, "etcd has raised the alarm NOSPACE")
 	}
-	if d.CheckLimits != nil {
-		if err := d.CheckLimits(ctx, d.Root); errors.Is(err, registry.ErrTxnLimit) { // other failures show in the examination
-			add(CodeEtcdLimited, err.Error())
-		}
+	if err := d.Etcd.CheckLimits(ctx, d.Root); errors.Is(err, registry.ErrTxnLimit) { // other failures show in the examination
+		add(CodeEtcdLimited, err.Error())
 	}
 	if h.Size > largeDatabase && !h.NoSpace {
 		add(CodeEtcdLarge, fmt.Sprintf("etcd's database has %d MiB, of which %d MiB are in use", h.Size>>20, h.InUse>>20))

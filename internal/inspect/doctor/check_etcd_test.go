@@ -10,14 +10,18 @@ import (
 	"github.com/muster-io/muster/registry/etcdclient"
 )
 
-type storeWithHealth struct {
-	registry.Store
-	health etcdclient.Health
+type fixedEtcd struct {
+	members int
+	health  etcdclient.Health
 }
 
-func (s storeWithHealth) Health(context.Context, registry.Root) (etcdclient.Health, error) {
-	return s.health, nil
+func (e fixedEtcd) Members(context.Context) (int, error) { return e.members, nil }
+
+func (e fixedEtcd) Health(context.Context, registry.Root) (etcdclient.Health, error) {
+	return e.health, nil
 }
+
+func (fixedEtcd) CheckLimits(context.Context, registry.Root) error { return nil }
 
 func TestEtcdFindings(t *testing.T) {
 	for _, c := range []struct {
@@ -37,7 +41,7 @@ func TestEtcdFindings(t *testing.T) {
 		bubble.Test(t, func(t *testing.T) {
 			w := newWorld(t)
 			d := w.doctor()
-			d.Store = storeWithHealth{w.st, c.health}
+			d.Etcd = fixedEtcd{health: c.health}
 			if r := w.examine(d); strings.Join(found(r), ", ") != c.want || r.Healthy != c.healthy {
 				t.Errorf("%+v: found %q, healthy %v", c.health, found(r), r.Healthy)
 			}
@@ -53,7 +57,7 @@ func TestMisspelledRootIsFound(t *testing.T) {
 				t.Fatal(err)
 			}
 			d := w.doctor()
-			d.Root, d.Store = root, storeWithHealth{w.st, etcdclient.Health{Open: true}}
+			d.Root, d.Etcd = root, fixedEtcd{health: etcdclient.Health{Open: true}}
 			if r := w.examine(d); !strings.Contains(strings.Join(found(r), ", "), "root-misspelled /") || r.Healthy {
 				t.Errorf("keys under %q: found %q, healthy %v", other, found(r), r.Healthy)
 			}

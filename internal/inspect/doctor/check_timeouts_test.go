@@ -26,7 +26,7 @@ func TestCheckThatTimesOutIsAFinding(t *testing.T) {
 			daemon.KeepControl()
 			return nil, nil, checkup.Asked(&r.(*kmsg.ApiVersionsRequest).UnknownTags) // it ignores only this question
 		})
-		ask := doctor.NetworkWith(groupapi.Dialer{Dial: func(ctx context.Context, address string) (net.Conn, error) {
+		ask := doctor.Network(groupapi.Dialer{Dial: func(ctx context.Context, address string) (net.Conn, error) {
 			return network.DialContext(ctx, "tcp", address)
 		}})
 		probes := ask(t.Context(), doctor.Questions{Brokers: map[int32]registry.BrokerRecord{0: {Host: "127.0.0.1", Port: 9092}}})

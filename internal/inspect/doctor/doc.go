@@ -5,7 +5,7 @@
 // time at what may only be a change under way. Each [Finding] says what it means and what to
 // do, and some have a [Repair]. A [Follower] and a [GroupFollower] report changes as they happen.
 //
-// [Check], [Confirm] and [Narrate] do no I/O, so they also serve callers that have read the keys.
+// The checks, [Confirm] and [Narrate] do no I/O.
 //
 // # What the doctor cannot judge
 //

@@ -38,9 +38,8 @@ type Doctor struct {
 	Settle time.Duration
 	// Waiting, if not nil, is called when there are suspicions and a second look is due.
 	Waiting func(suspicions int, wait time.Duration)
-	// CheckLimits, if not nil, tests whether the etcd behind Store takes Muster's largest
-	// transactions. etcdclient.Store has such a method.
-	CheckLimits func(context.Context, registry.Root) error
+	// Etcd is nil if no etcd is behind Store.
+	Etcd Etcd
 	// Known, if not nil, reports whether a daemon has watched a suspicion last, so that it needs no second look.
 	Known func(Finding) bool
 }

@@ -27,17 +27,13 @@ const answerLimit = 5 * time.Second
 // askedAtOnce bounds how many brokers are asked at a time.
 const askedAtOnce = 16
 
-// NetworkWith returns a function that is like Network, but connects through d.
-func NetworkWith(d groupapi.Dialer) func(context.Context, Questions) Probes {
-	return func(ctx context.Context, q Questions) Probes {
-		q.dialer = d
-		return Network(ctx, q)
-	}
+// Network returns the Doctor.Ask that puts the questions to the brokers themselves, through d.
+func Network(d groupapi.Dialer) func(context.Context, Questions) Probes {
+	return func(ctx context.Context, q Questions) Probes { return askNetwork(ctx, d, q) }
 }
 
-// Network puts the questions to the brokers themselves.
-func Network(ctx context.Context, q Questions) Probes {
-	q.dialer = client.WithRegistry(q.dialer, q.store, q.root)
+func askNetwork(ctx context.Context, d groupapi.Dialer, q Questions) Probes {
+	q.dialer = client.WithRegistry(d, q.store, q.root)
 	q.timeouts = new(timeouts)
 	p := Probes{Answers: map[int32]string{}, disks: map[int32]diskState{}, links: map[int32]*KafkaLink{}, foreign: map[int32]bool{}}
 	var mu sync.Mutex

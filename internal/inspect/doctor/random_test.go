@@ -42,9 +42,9 @@ func underChurn(t *testing.T, brokers bool, loops func(t *testing.T, w *churn.Wo
 func TestDoctorUnderRandomEvents(t *testing.T) {
 	underChurn(t, true, func(t *testing.T, w *churn.World) []func(context.Context) error {
 		d := doctor.Doctor{Store: w.Store, Root: churn.Root, Ask: func(ctx context.Context, q doctor.Questions) doctor.Probes {
-			p := doctor.Probes{Answers: map[int32]string{1: "", 2: "no answer"}, Ends: w.Ends(ctx, q.Partitions), Starts: w.Ends(ctx, q.Partitions),
+			p := doctor.Probes{Answers: map[int32]string{1: "", 2: "no answer"}, Ends: w.ProbeEnds(ctx, q.Partitions), Starts: w.ProbeEnds(ctx, q.Partitions),
 				Classic: w.DescribeClassic(ctx, churn.Groups()...), Committed: map[string]map[registry.TopicPartition]int64{}}
-			fetched, _ := w.Fetch(ctx, q.Groups...)
+			fetched, _, _ := w.FetchPending(ctx, q.Groups...)
 			for group, list := range fetched {
 				p.Committed[group] = map[registry.TopicPartition]int64{}
 				for partition, o := range list {

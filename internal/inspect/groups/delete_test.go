@@ -57,7 +57,7 @@ func TestCase53(t *testing.T) {
 	if n := count(t, st, root.Group("olddead").Prefix()); n != 0 {
 		t.Errorf("%d keys are left", n)
 	}
-	list, _, err := groups.List(t.Context(), st, root, nil)
+	list, _, err := summaries(t.Context(), st, root)
 	if got := fmt.Sprint(list); err != nil || got != "[{olddead2 0 0 1 <nil>} {oldlive 1 0 3 <nil>}]" {
 		t.Errorf("list: %s, %v", got, err)
 	}
@@ -154,7 +154,7 @@ func TestMisspelledRootIsNoEmptyRegistry(t *testing.T) {
 	offsetsOf(t, st, "g", 1)
 	errs := map[string]error{}
 	_, errs["Delete"] = groups.Delete(t.Context(), st, wrong, "g", topic)
-	_, _, errs["List"] = groups.List(t.Context(), st, wrong, nil)
+	_, _, errs["List"] = summaries(t.Context(), st, wrong)
 	_, _, errs["Describe"] = groups.Describe(t.Context(), st, wrong, "g", nil, nil)
 	_, _, errs["Verify"] = groups.Verify(t.Context(), st, wrong, "g")
 	for call, err := range errs {

@@ -187,45 +187,18 @@ type Row struct {
 	trailing     int64 // how many offsets at the end of its log have no plain or committed record
 }
 
-// LogEnds tells where the logs of partitions end; those that it cannot tell are
-// left out. It knows nothing of transactions, so lag includes their markers; see [Logs].
-type LogEnds func(ctx context.Context, partitions []registry.Partition) map[registry.Partition]int64
-
-// An endsFunc takes one look at the logs of groups.
-type endsFunc func(ctx context.Context, partitions []registry.Partition, groups ...*positions) groupapi.Ends
-
-func (ends LogEnds) ask(ctx context.Context, partitions []registry.Partition, _ ...*positions) groupapi.Ends {
-	found := groupapi.Ends{Offsets: map[registry.TopicPartition]int64{}}
-	if ends != nil {
-		for p, end := range ends(ctx, partitions) {
-			found.Offsets[onBroker(p)] = end
-		}
+// endsOf takes one look at the logs of groups.
+func endsOf(ctx context.Context, logs Logs, partitions []registry.Partition, groups ...*positions) (ends groupapi.Ends) {
+	if logs != nil {
+		ends, _ = askEnds(ctx, logs, allOnBroker(partitions), groups, nil) // the rows show which ends are unknown
 	}
-	return found
+	return ends
 }
 
-func endsOf(logs Logs) endsFunc {
-	return func(ctx context.Context, partitions []registry.Partition, groups ...*positions) (ends groupapi.Ends) {
-		if logs != nil {
-			ends, _ = askEnds(ctx, logs, allOnBroker(partitions), groups, nil) // the rows show which ends are unknown
-		}
-		return ends
-	}
-}
-
-// Describe reads a group at one revision, and what the topic has of it. ends and topic
+// Describe reads a group at one revision, and what the topic has of it. logs and topic
 // may be nil. Records that cannot be parsed are left out and returned, and so is that the
 // topic did not answer.
-func Describe(ctx context.Context, st registry.Store, root registry.Root, group string, ends LogEnds, topic Topic) (*Description, []error, error) {
-	return describeGroup(ctx, st, root, group, ends.ask, topic)
-}
-
-// DescribeWith is like Describe, but knows of the transactions in the logs.
-func DescribeWith(ctx context.Context, st registry.Store, root registry.Root, group string, logs Logs, topic Topic) (*Description, []error, error) {
-	return describeGroup(ctx, st, root, group, endsOf(logs), topic)
-}
-
-func describeGroup(ctx context.Context, st registry.Store, root registry.Root, group string, ends endsFunc, topic Topic) (*Description, []error, error) {
+func Describe(ctx context.Context, st registry.Store, root registry.Root, group string, logs Logs, topic Topic) (*Description, []error, error) {
 	// The registry comes first, because a silent broker may use up the caller's time.
 	side, err := cutover.ReadGroup(ctx, st, root, group)
 	if err != nil {
@@ -289,7 +262,7 @@ func describeGroup(ctx context.Context, st registry.Store, root registry.Root, g
 	if users := l.keys.Authority(group, side, unregistered); index.AnyInKafka || side != nil || users.Reader != "" {
 		d.users, d.Authority = &users, users.Summary()
 	}
-	d.setEnds(index, ends(ctx, d.withLogs(index), &at), at.pending)
+	d.setEnds(index, endsOf(ctx, logs, d.withLogs(index), &at), at.pending)
 	return d, bad, nil
 }
 

@@ -17,8 +17,8 @@ type coordinatorOf struct {
 	group groupapi.Classic
 }
 
-func (coordinatorOf) Fetch(context.Context, ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, error) {
-	return nil, nil
+func (coordinatorOf) FetchPending(context.Context, ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, map[string]groupapi.Pending, error) {
+	return nil, nil, nil
 }
 
 func (c coordinatorOf) DescribeClassic(_ context.Context, names ...string) map[string]groupapi.Classic {

@@ -92,19 +92,12 @@ func unlessZero[T comparable](v T) *T {
 	return &v
 }
 
-// memberDescriber is the optional method of a Topic.
-type memberDescriber interface {
-	DescribeClassic(ctx context.Context, groups ...string) map[string]groupapi.Classic
-}
-
-var _ memberDescriber = (*groupapi.Client)(nil)
-
 var errNotAsked = errors.New("there is no coordinator to ask")
 
 // askCoordinators returns an entry for each of the groups. topic may be nil.
 func askCoordinators(ctx context.Context, topic Topic, groups ...string) map[string]groupapi.Classic {
-	if d, ok := topic.(memberDescriber); ok {
-		return d.DescribeClassic(ctx, groups...)
+	if topic != nil {
+		return topic.DescribeClassic(ctx, groups...)
 	}
 	found := map[string]groupapi.Classic{}
 	for _, group := range groups {

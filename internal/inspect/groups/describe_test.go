@@ -18,15 +18,43 @@ type fixedTopic struct {
 	offsets map[int32]int64
 }
 
-func (f fixedTopic) Fetch(context.Context, ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, error) {
+func (f fixedTopic) FetchPending(context.Context, ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, map[string]groupapi.Pending, error) {
 	if f.offsets == nil {
-		return nil, errors.New("no answer")
+		return nil, nil, errors.New("no answer")
 	}
 	list := map[registry.TopicPartition]groupapi.Offset{}
 	for n, offset := range f.offsets {
 		list[registry.TopicPartition{Topic: "t", Number: n}] = groupapi.Offset{Offset: offset}
 	}
-	return map[string]map[registry.TopicPartition]groupapi.Offset{"g": list}, nil
+	return map[string]map[registry.TopicPartition]groupapi.Offset{"g": list}, nil, nil
+}
+
+func (fixedTopic) DescribeClassic(context.Context, ...string) map[string]groupapi.Classic {
+	return map[string]groupapi.Classic{"g": {State: groupapi.StateDead}}
+}
+
+// fixedEnds has the ends of the logs of topic t, by partition. No transaction is open.
+type fixedEnds map[int32]int64
+
+func (f fixedEnds) Ends(_ context.Context, partitions []registry.TopicPartition, _ func(registry.TopicPartition) []int64, _ *groupapi.Probes) (groupapi.Ends, error) {
+	ends := groupapi.Ends{Offsets: map[registry.TopicPartition]int64{}}
+	for _, p := range partitions {
+		if end, known := f[p.Number]; known && p.Topic == "t" {
+			ends.Offsets[p] = end
+		}
+	}
+	return ends, nil
+}
+
+func (fixedEnds) Identify(context.Context, ...*groupapi.OpenTransaction) {}
+
+// summaries returns what a survey says of each group in short.
+func summaries(ctx context.Context, st registry.Store, root registry.Root) (list []groups.Summary, bad []error, err error) {
+	found, bad, err := groups.Survey(ctx, st, root, nil, nil)
+	for _, g := range found {
+		list = append(list, g.Overview.Summary)
+	}
+	return list, bad, err
 }
 
 func TestDescribeShowsTheStoreThatCounts(t *testing.T) {
@@ -59,10 +87,7 @@ func TestDescribeShowsTheStoreThatCounts(t *testing.T) {
 		if c.member != "" {
 			s.put(s.paths.Storage("a"), `{"version":1,"offsets":"`+c.member+`"}`, s.leases["a"])
 		}
-		ends := func(context.Context, []registry.Partition) map[registry.Partition]int64 {
-			return map[registry.Partition]int64{partition("t", 0): 100}
-		}
-		d, _, err := groups.Describe(t.Context(), s.st, root, "g", ends, fixedTopic{offsets: c.inTopic})
+		d, _, err := groups.Describe(t.Context(), s.st, root, "g", fixedEnds{0: 100}, fixedTopic{offsets: c.inTopic})
 		if err != nil {
 			t.Fatal(err)
 		}

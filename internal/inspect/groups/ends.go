@@ -14,40 +14,8 @@ import (
 // better than none.
 const endsLimit = 5 * time.Second
 
-// AskBrokers returns a LogEnds that asks the live brokers.
-func AskBrokers(st registry.Store, root registry.Root) LogEnds {
-	dialer := groupapi.NewDialer(st, root)
-	return func(ctx context.Context, partitions []registry.Partition) map[registry.Partition]int64 {
-		ctx, cancel := context.WithTimeout(ctx, endsLimit)
-		defer cancel()
-		brokers, _, err := registry.LiveBrokers(ctx, st, root)
-		if err != nil {
-			return nil
-		}
-		return askLogs(ctx, dialer, brokers, partitions, groupapi.Latest)[0]
-	}
-}
-
-// AskClient returns a LogEnds that uses an open client. It calls failed with the reason
-// why some ends are unknown.
-func AskClient(client *groupapi.Client, failed func(error)) LogEnds {
-	return func(ctx context.Context, partitions []registry.Partition) map[registry.Partition]int64 {
-		found, err := listOffsets(ctx, client, partitions, groupapi.Latest)
-		if err != nil {
-			failed(err)
-		}
-		return found
-	}
-}
-
-// AskLogs asks the given brokers where the logs of partitions start and end; those
-// that no broker tells in 3 s are left out.
-func AskLogs(ctx context.Context, brokers map[int32]registry.BrokerRecord, partitions []registry.Partition) (starts, ends map[registry.Partition]int64) {
-	return AskLogsWith(ctx, groupapi.Dialer{}, brokers, partitions)
-}
-
-// AskLogsWith is like AskLogs, but connects through d.
-func AskLogsWith(ctx context.Context, d groupapi.Dialer, brokers map[int32]registry.BrokerRecord, partitions []registry.Partition) (starts, ends map[registry.Partition]int64) {
+// AskLogs asks the given brokers where the logs of partitions start and end. It leaves out those that no broker tells in time.
+func AskLogs(ctx context.Context, d groupapi.Dialer, brokers map[int32]registry.BrokerRecord, partitions []registry.Partition) (starts, ends map[registry.Partition]int64) {
 	ctx, cancel := context.WithTimeout(ctx, endsLimit)
 	defer cancel()
 	found := askLogs(ctx, d, brokers, partitions, groupapi.Earliest, groupapi.Latest)

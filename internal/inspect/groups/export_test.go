@@ -11,16 +11,11 @@ import (
 // localBrokers are daemons without --kafka.
 type localBrokers interface {
 	Topic
-	memberDescriber
 	offsetLister
 	Close()
 }
 
 type withoutKafka struct{ localBrokers }
-
-func (withoutKafka) Holds(context.Context, ...string) (map[string]groupapi.Hold, error) {
-	return nil, groupapi.ErrNoKafka
-}
 
 func (b withoutKafka) Ends(ctx context.Context, partitions []registry.TopicPartition, _ func(registry.TopicPartition) []int64, _ *groupapi.Probes) (groupapi.Ends, error) {
 	found, err := b.ListOffsets(ctx, partitions, groupapi.Latest)

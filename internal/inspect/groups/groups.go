@@ -8,20 +8,19 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// Topic is what groups have in the topic __consumer_offsets; *groupapi.Client is one.
-// Where a function takes one, nil means that no coordinator is asked. The members of Kafka
-// groups are unknown unless it also has [groupapi.Client.DescribeClassic], and the offsets of
-// share groups unless it has [groupapi.Client.DescribeShares].
+// Topic is what the coordinators know of groups; *groupapi.Client is one, and describes the methods.
+// Where a function takes one, nil means that no coordinator is asked.
 type Topic interface {
-	// Groups lists them.
 	Groups(ctx context.Context) ([]groupapi.Group, error)
-	// Fetch reads what they have committed.
-	Fetch(ctx context.Context, groups ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, error)
-	// DeleteGroup removes one: groupapi.ErrNotFound, groupapi.ErrInUse.
+	HidesGroups() bool
+	FetchPending(ctx context.Context, groups ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, map[string]groupapi.Pending, error)
+	DescribeClassic(ctx context.Context, groups ...string) map[string]groupapi.Classic
+	DescribeShares(ctx context.Context, deadLetters int, groups ...string) map[string]groupapi.Shares
+	Holds(ctx context.Context, groups ...string) (map[string]groupapi.Hold, error)
 	DeleteGroup(ctx context.Context, group string) error
 }
 
-// ErrUnknownOffsets is wrapped by the errors with which List and Describe report a
+// ErrUnknownOffsets is wrapped by the errors with which Survey and Describe report a
 // coordinator that did not answer.
 var ErrUnknownOffsets = errors.New("offsets in the topic are unknown")
 

@@ -1,7 +1,6 @@
 package groups_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -82,16 +81,7 @@ func TestDescribeShowsWhatIsKnownAndNull(t *testing.T) {
 	put(t, st, "/consumers/g/offsets/t/2-1", "120")
 	put(t, st, "/consumers/g/offsets/gone/1-0", "9")
 	put(t, st, "/consumers/g/offsets/t/odd", "9")
-	ends := func(_ context.Context, ps []registry.Partition) map[registry.Partition]int64 {
-		m := map[registry.Partition]int64{}
-		for _, p := range ps {
-			if p.Topic == "t" && p.Number < 2 {
-				m[p] = 100
-			}
-		}
-		return m
-	}
-	d, bad, err := groups.Describe(t.Context(), st, root, "g", ends, nil)
+	d, bad, err := groups.Describe(t.Context(), st, root, "g", fixedEnds{0: 100, 1: 100}, nil)
 	if err != nil || len(bad) != 2 {
 		t.Fatal(err, bad)
 	}
@@ -118,7 +108,7 @@ func TestList(t *testing.T) {
 	put(t, st, "/consumers/a/owners/t/1-0", "c1-0")
 	put(t, st, "/consumers/%E2%82%AC/offsets/t/1-0", "1")
 	put(t, st, "/consumers/%zz/offsets/t/1-0", "1")
-	list, bad, err := groups.List(t.Context(), st, root, nil)
+	list, bad, err := summaries(t.Context(), st, root)
 	if err != nil || len(bad) != 1 {
 		t.Fatal(err, bad)
 	}

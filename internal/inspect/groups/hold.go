@@ -32,20 +32,12 @@ type KafkaClient struct {
 	Host     string `json:"host"`
 }
 
-// holdAsker is an optional method of a Topic.
-type holdAsker interface {
-	Holds(ctx context.Context, groups ...string) (map[string]groupapi.Hold, error)
-}
-
-var _ holdAsker = (*groupapi.Client)(nil)
-
 // isAwaited reports whether clients wait for the hold of a group, which may be its only trace.
 func isAwaited(ctx context.Context, topic Topic, group string) bool {
-	asker, ok := topic.(holdAsker)
-	if !ok {
+	if topic == nil {
 		return false
 	}
-	holds, _ := asker.Holds(ctx, group) // the caller has asked the same coordinator, and reports its failure
+	holds, _ := topic.Holds(ctx, group) // the caller has asked the same coordinator, and reports its failure
 	return len(holds[group].Waiting) > 0
 }
 

@@ -38,7 +38,7 @@ type Overview struct {
 	Share    *Share    `json:"share,omitempty"`
 }
 
-// listed is a group while Overviews gathers it.
+// listed is a group while Survey gathers it.
 type listed struct {
 	Overview
 	traces  kafkagroup.Traces
@@ -60,50 +60,15 @@ func (l listing) group(name string) *listed {
 	return l[name]
 }
 
-// List returns all groups that have any key or are in the topic, by name, and what could
-// not be read.
-func List(ctx context.Context, st registry.Store, root registry.Root, topic Topic) ([]Summary, []error, error) {
-	found, bad, err := Overviews(ctx, st, root, topic)
-	if err != nil {
-		return nil, nil, err
-	}
-	list := make([]Summary, len(found))
-	for i, o := range found {
-		list[i] = o.Summary
-	}
-	return list, bad, nil
-}
-
-// Overviews is like List, but adds the state of Kafka groups.
-func Overviews(ctx context.Context, st registry.Store, root registry.Root, topic Topic) ([]Overview, []error, error) {
-	found, _, bad, err := gather(ctx, st, root, topic)
-	if err != nil {
-		return nil, nil, err
-	}
-	list := make([]Overview, 0, len(found))
-	for _, name := range slices.Sorted(maps.Keys(found)) {
-		list = append(list, found[name].Overview)
-	}
-	return list, bad, nil
-}
-
 // Surveyed is a group in a Survey.
 type Surveyed struct {
 	Overview Overview
 	Facts    *Facts
 }
 
-// Survey is like Overviews, but adds the facts that one look can tell. ends may be nil.
-func Survey(ctx context.Context, st registry.Store, root registry.Root, ends LogEnds, topic Topic) ([]Surveyed, []error, error) {
-	return survey(ctx, st, root, ends.ask, topic)
-}
-
-// SurveyWith is like Survey, but knows of the transactions in the logs.
-func SurveyWith(ctx context.Context, st registry.Store, root registry.Root, logs Logs, topic Topic) ([]Surveyed, []error, error) {
-	return survey(ctx, st, root, endsOf(logs), topic)
-}
-
-func survey(ctx context.Context, st registry.Store, root registry.Root, ends endsFunc, topic Topic) ([]Surveyed, []error, error) {
+// Survey returns all groups that have any key or are in the topic, by name, with the facts that one look
+// can tell. It also returns what could not be read.
+func Survey(ctx context.Context, st registry.Store, root registry.Root, logs Logs, topic Topic) ([]Surveyed, []error, error) {
 	found, revision, bad, err := gather(ctx, st, root, topic)
 	if err != nil {
 		return nil, nil, err
@@ -133,15 +98,15 @@ func survey(ctx context.Context, st registry.Store, root registry.Root, ends end
 	index, sessions := keys.IndexTopics(root, topics, nil), keys.FindZooKeeperSessions(root, kvs)
 	names, described := slices.Sorted(maps.Keys(found)), make([]*Description, len(found))
 	offload.Each(len(names), func(i int) { described[i] = found[names[i]].describe(root, revision, index, sessions) })
-	logs := map[registry.Partition]bool{}
+	asked := map[registry.Partition]bool{}
 	readers := make([]*positions, len(names))
 	for i, d := range described {
 		readers[i] = &found[names[i]].at
 		for _, p := range d.withLogs(index) {
-			logs[p] = true
+			asked[p] = true
 		}
 	}
-	logEnds := ends(ctx, slices.Collect(maps.Keys(logs)), readers...)
+	logEnds := endsOf(ctx, logs, slices.Collect(maps.Keys(asked)), readers...)
 	list := make([]Surveyed, len(described))
 	for i, d := range described {
 		d.setCutover(estate.Group(d.Group))
@@ -213,11 +178,6 @@ func gather(ctx context.Context, st registry.Store, root registry.Root, topic To
 	return found, revision, bad, nil
 }
 
-// groupHider is a Topic that knows whether its list is limited by the client's rights.
-type groupHider interface{ HidesGroups() bool }
-
-var _ groupHider = (*groupapi.Client)(nil)
-
 // addTopic adds the groups of the topic to those found in the registry.
 func (l listing) addTopic(ctx context.Context, topic Topic) error {
 	groups, listErr := topic.Groups(ctx)
@@ -232,8 +192,7 @@ func (l listing) addTopic(ctx context.Context, topic Topic) error {
 		l.group(g.Name).joined = g.ProtocolType != ""
 	}
 	names := slices.Collect(maps.Keys(asked))
-	hider, mayHide := topic.(groupHider)
-	hidesGroups := mayHide && hider.HidesGroups()
+	hidesGroups := topic.HidesGroups()
 	if listErr != nil || hidesGroups { // an unlisted group may have offsets too
 		names = slices.Collect(maps.Keys(l))
 	}

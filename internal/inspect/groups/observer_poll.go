@@ -62,10 +62,8 @@ type polled struct {
 // brokerClient is what a poller needs of a groupapi.Client.
 type brokerClient interface {
 	Topic
-	memberDescriber
 	offsetLister
 	Logs
-	holdAsker
 	Close()
 }
 

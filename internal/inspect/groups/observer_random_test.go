@@ -69,7 +69,7 @@ func TestObserverUnderRandomEvents(t *testing.T) {
 				for step := range 150 {
 					before := o.Latest()
 					w.Step()
-					surveyed, _, err := groups.Survey(t.Context(), w.Store, churn.Root, w.Ends, w)
+					surveyed, _, err := groups.Survey(t.Context(), w.Store, churn.Root, w, w)
 					if err != nil {
 						t.Fatal(err)
 					}
@@ -109,8 +109,8 @@ func (slowBrokers) ListOffsets(ctx context.Context, partitions []registry.TopicP
 	return ends, nil
 }
 
-func (slowBrokers) Fetch(context.Context, ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, error) {
-	return map[string]map[registry.TopicPartition]groupapi.Offset{"g": {{Topic: "t"}: {Offset: 5}}}, nil
+func (slowBrokers) FetchPending(context.Context, ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, map[string]groupapi.Pending, error) {
+	return map[string]map[registry.TopicPartition]groupapi.Offset{"g": {{Topic: "t"}: {Offset: 5}}}, nil, nil
 }
 
 func TestObserverForgetsADeletedTopicAtOnce(t *testing.T) {

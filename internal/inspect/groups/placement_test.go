@@ -149,7 +149,7 @@ func TestUnreadablePausesFailTheVerdict(t *testing.T) {
 func TestGroupWithOnlyAPauseExists(t *testing.T) {
 	s := newStage(t)
 	s.orders(pauseOfOne)
-	if list, _, err := groups.List(t.Context(), s.st, root, nil); err != nil || len(list) != 1 {
+	if list, _, err := summaries(t.Context(), s.st, root); err != nil || len(list) != 1 {
 		t.Errorf("%v, %v", list, err)
 	}
 	if gone, err := groups.Delete(t.Context(), s.st, root, "g", nil); err != nil || gone.Keys != 1 {

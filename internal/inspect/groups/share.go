@@ -52,20 +52,12 @@ func newShare(c groupapi.Classic) *Share {
 	return &Share{GroupEpoch: c.Generation, Problem: unlessZero(c.Problem)}
 }
 
-// shareDescriber is a Topic that also knows share groups.
-type shareDescriber interface {
-	DescribeShares(ctx context.Context, deadLetters int, groups ...string) map[string]groupapi.Shares
-}
-
-var _ shareDescriber = (*groupapi.Client)(nil)
-
 // askShares completes the positions of share groups.
 func askShares(ctx context.Context, topic Topic, deadLetters int, groups map[string]*positions) {
-	d, ok := topic.(shareDescriber)
-	if !ok || len(groups) == 0 {
+	if len(groups) == 0 {
 		return
 	}
-	found := d.DescribeShares(ctx, deadLetters, slices.Collect(maps.Keys(groups))...)
+	found := topic.DescribeShares(ctx, deadLetters, slices.Collect(maps.Keys(groups))...)
 	for name, at := range groups {
 		at.shares = found[name].Partitions
 		if err := found[name].Err; err != nil {

@@ -326,9 +326,6 @@ func groupNames(names []string) string {
 	return "the groups " + kafkagroup.Names(slices.Sorted(slices.Values(names)))
 }
 
-// NoQuorum returns the Status of a cluster whose etcd answers without a quorum.
-func NoQuorum(now time.Time) Status { return EtcdFails(now, registry.ErrNoLeader) }
-
 // EtcdFails returns the Status of a cluster whose etcd fails with err.
 func EtcdFails(now time.Time, err error) Status {
 	o := Observation{Err: err, cluster: clusterStatus{troubles: []Report{etcdTrouble(now, err, false, nil)}}}

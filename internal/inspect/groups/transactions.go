@@ -78,22 +78,10 @@ type Logs interface {
 	Identify(ctx context.Context, list ...*groupapi.OpenTransaction)
 }
 
-// pendingFetcher is a Topic that also knows the pending offsets.
-type pendingFetcher interface {
-	FetchPending(ctx context.Context, groups ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, map[string]groupapi.Pending, error)
-}
-
-var _ pendingFetcher = (*groupapi.Client)(nil)
-
 // fetchPending omits a pending offset while the partition's owner goes on committing, because only
 // the next owner would wait for it.
 func fetchPending(ctx context.Context, topic Topic, groups ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, map[string]groupapi.Pending, error) {
-	f, ok := topic.(pendingFetcher)
-	if !ok {
-		found, err := topic.Fetch(ctx, groups...)
-		return found, nil, err
-	}
-	found, pending, err := f.FetchPending(ctx, groups...)
+	found, pending, err := topic.FetchPending(ctx, groups...)
 	for group, list := range pending {
 		maps.DeleteFunc(list, func(p registry.TopicPartition, t *groupapi.OpenTransaction) bool {
 			at := found[group][p].At

@@ -181,7 +181,7 @@ func (s *site) readTopics(ctx context.Context) ([]topicRow, error) {
 func (s *site) examine(ctx context.Context) *examination {
 	ctx, cancel := context.WithTimeout(ctx, doctorLimit)
 	defer cancel()
-	report, err := (&doctor.Doctor{Store: s.Store, Root: s.Root, Ask: doctor.NetworkWith(s.Dialer), CheckLimits: s.CheckLimits}).Examine(ctx)
+	report, err := (&doctor.Doctor{Store: s.Store, Root: s.Root, Ask: doctor.Network(s.Dialer), Etcd: s.Etcd}).Examine(ctx)
 	if err != nil {
 		return &examination{At: time.Now().UnixMilli(), Problem: errorText(err)}
 	}

@@ -40,7 +40,7 @@ func TestPageReachesItsDaemonAtTheListener(t *testing.T) {
 		registry.Put(root.Group("g").Migration(), []byte(`{"version":1,"phase":"`+registry.StorageDual+`","to":"`+registry.StorageTopic+`"}`), 0),
 	}})
 	must(t, err)
-	brokers, err := groupapi.OpenWith(d.Dialer(), d.Address())
+	brokers, err := groupapi.Open(d.Dialer(), d.Address())
 	must(t, err)
 	defer brokers.Close()
 	must(t, brokers.Commit(t.Context(), "g", map[registry.TopicPartition]groupapi.Offset{{Topic: "t"}: {}}))

@@ -10,9 +10,10 @@ import (
 	"path"
 	"sync"
 
+	"github.com/muster-io/muster/internal/inspect/doctor"
 	"github.com/muster-io/muster/internal/inspect/groups"
+	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/offsets/groupapi"
-	"github.com/muster-io/muster/offsets/transfer"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -33,10 +34,10 @@ type Sources struct {
 	Broker int32
 	// ClusterName is shown in the header and the title. It may be empty.
 	ClusterName string
-	// CheckLimits is as in doctor.Doctor, and may be nil.
-	CheckLimits func(context.Context, registry.Root) error
+	// Etcd is as in doctor.Doctor, and may be nil.
+	Etcd doctor.Etcd
 	// ZooKeeperLogin is for the survey of the old ZooKeeper; see broker.Daemon.ZooKeeperLogin.
-	ZooKeeperLogin transfer.ZooKeeperLogin
+	ZooKeeperLogin oldzk.Login
 }
 
 // Handler serves the page at /, its files, and the stream of changes at /events.

@@ -76,7 +76,7 @@ func TestPageUnderRandomEvents(t *testing.T) {
 				browse(t, shown)
 				for range 150 {
 					w.Step()
-					surveyed, _, err := groups.Survey(t.Context(), w.Store, churn.Root, w.Ends, w)
+					surveyed, _, err := groups.Survey(t.Context(), w.Store, churn.Root, w, w)
 					must(t, err)
 					latest := *observer.Latest()
 					observed := latest.Groups

@@ -41,9 +41,9 @@ type direct struct {
 }
 
 func openDirect(ctx context.Context, o Options, k *kafkaFacts) (_ kafkaAsker, err error) {
-	d, open := &direct{}, groupapi.OpenWith
+	d, open := &direct{}, groupapi.Open
 	if o.Before010 {
-		open = groupapi.OpenKafkaWith
+		open = groupapi.OpenKafka
 	}
 	if d.Client, err = open(o.Dialer, o.Kafka...); err != nil {
 		return nil, err

@@ -51,7 +51,7 @@ func (f *facts) readMuster(ctx context.Context, o Options) error {
 	}
 	var logs groups.Logs
 	var topic groups.Topic
-	if daemons, err := groupapi.OpenWith(o.Dialer, seeds...); err != nil {
+	if daemons, err := groupapi.Open(o.Dialer, seeds...); err != nil {
 		f.unknown = append(f.unknown, "lag and Kafka clients at Muster are unknown: "+err.Error())
 	} else {
 		defer daemons.Close()
@@ -60,7 +60,7 @@ func (f *facts) readMuster(ctx context.Context, o Options) error {
 			topic = daemons
 		}
 	}
-	found, bad, err := groups.SurveyWith(ctx, o.Store, o.Root, logs, topic)
+	found, bad, err := groups.Survey(ctx, o.Store, o.Root, logs, topic)
 	if err != nil {
 		return err
 	}
@@ -105,7 +105,7 @@ func openDaemons(ctx context.Context, o Options, f *facts) (_ kafkaAsker, err er
 	var first upstreaminfo.Report
 	if first, d.first, err = d.report(ctx); err == nil {
 		f.kafka.tooOld = first.LackingVersions
-		d.Client, err = groupapi.OpenWith(o.Dialer, d.seeds...)
+		d.Client, err = groupapi.Open(o.Dialer, d.seeds...)
 	}
 	if err != nil {
 		f.unknown = append(f.unknown, withoutKafka+": "+err.Error())

@@ -207,18 +207,40 @@ func (w *World) Groups(context.Context) (list []groupapi.Group, err error) {
 	return list, nil
 }
 
-// Fetch returns the offsets that groups have in the topic.
-func (w *World) Fetch(_ context.Context, groups ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, error) {
+// FetchPending returns the offsets that groups have in the topic. None is pending.
+func (w *World) FetchPending(_ context.Context, groups ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, map[string]groupapi.Pending, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.down {
-		return nil, errDown
+		return nil, nil, errDown
 	}
 	found := map[string]map[registry.TopicPartition]groupapi.Offset{}
 	for _, name := range groups {
 		found[name] = maps.Clone(w.committed[name])
 	}
-	return found, nil
+	return found, nil, nil
+}
+
+// HidesGroups returns false.
+func (w *World) HidesGroups() bool { return false }
+
+// DescribeShares knows no group.
+func (w *World) DescribeShares(context.Context, int, ...string) map[string]groupapi.Shares {
+	return nil
+}
+
+// Holds answers as daemons without --kafka do.
+func (w *World) Holds(context.Context, ...string) (map[string]groupapi.Hold, error) {
+	return nil, groupapi.ErrNoKafka
+}
+
+// Identify does nothing, because no transaction is open.
+func (w *World) Identify(context.Context, ...*groupapi.OpenTransaction) {}
+
+// Ends returns the ends of logs.
+func (w *World) Ends(ctx context.Context, partitions []registry.TopicPartition, _ func(registry.TopicPartition) []int64, _ *groupapi.Probes) (groupapi.Ends, error) {
+	found, err := w.ListOffsets(ctx, partitions, groupapi.Latest)
+	return groupapi.Ends{Offsets: found}, err
 }
 
 // DescribeClassic returns the members that groups have at their coordinators.
@@ -255,8 +277,8 @@ func (w *World) ListOffsets(_ context.Context, partitions []registry.TopicPartit
 	return found, nil
 }
 
-// Ends is ListOffsets as a groups.LogEnds.
-func (w *World) Ends(ctx context.Context, partitions []registry.Partition) map[registry.Partition]int64 {
+// ProbeEnds is Ends for the doctor.
+func (w *World) ProbeEnds(ctx context.Context, partitions []registry.Partition) map[registry.Partition]int64 {
 	found := map[registry.Partition]int64{}
 	for _, p := range partitions {
 		asked := p.TopicPartition()

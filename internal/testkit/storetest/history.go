@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-io/muster/internal/testkit/historytest"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -466,7 +467,7 @@ func readHistoryCase(t *testing.T, st registry.Store, prefix string) {
 	first := entry(9, 1, fmt.Sprintf(form, "claimed", "one"))
 	entry(3, 2, "x")
 	second := entry(5, 3, fmt.Sprintf(form, "released", "two"))
-	list, bad, err := registry.ReadHistory(within(t), st, g)
+	list, bad, err := historytest.Read(within(t), st, g)
 	if err != nil || len(list) != 2 || len(bad) != 1 || !errors.Is(bad[0], registry.ErrRecord) || !strings.Contains(bad[0].Error(), g.HistoryEntry(3, "m", 2)) {
 		t.Fatalf("%+v, bad %v, error %v", list, bad, err)
 	}

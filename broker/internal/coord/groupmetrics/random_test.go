@@ -29,7 +29,7 @@ func TestScrapesUnderRandomEvents(t *testing.T) {
 				t.Cleanup(running.Wait)
 				for step := range 150 {
 					w.Step()
-					surveyed, _, err := groups.Survey(t.Context(), w.Store, churn.Root, w.Ends, w)
+					surveyed, _, err := groups.Survey(t.Context(), w.Store, churn.Root, w, w)
 					if err != nil {
 						t.Fatal(err)
 					}

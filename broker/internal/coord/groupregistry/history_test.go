@@ -12,6 +12,7 @@ import (
 	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/historytest"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -24,7 +25,7 @@ func rebalance(generation int32) group.Rebalance {
 func generations(t *testing.T, st *faultyStore) (list []int32) {
 	t.Helper()
 	time.Sleep(time.Minute)
-	entries, bad, err := registry.ReadHistory(t.Context(), st.Store, root.Group("g"))
+	entries, bad, err := historytest.Read(t.Context(), st.Store, root.Group("g"))
 	if err != nil || bad != nil {
 		t.Fatal(bad, err)
 	}

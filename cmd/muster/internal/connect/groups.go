@@ -46,7 +46,7 @@ func (cl *Client) describeWithin(ctx context.Context, limit time.Duration, group
 	var brokers *groupapi.Client
 	seeds, err := cl.Seeds(ctx)
 	if err == nil {
-		brokers, err = groupapi.OpenWith(cl.Dialer, seeds...)
+		brokers, err = groupapi.Open(cl.Dialer, seeds...)
 	}
 	if err == nil {
 		defer brokers.Close()
@@ -65,9 +65,9 @@ func (cl *Client) WithBrokers(ctx context.Context, c *cli.Command, f func(groups
 	return cl.blameKafka(ctx, c, func() error {
 		return cl.ReadStores(ctx, transfer.Which{Registry: true, Topic: true}, func(s Stores) error {
 			if s.Brokers == nil {
-				return f(s.Topic, nil)
+				return f(s.Coordinators, nil)
 			}
-			return f(s.Topic, noticingLogs{s.Brokers, c})
+			return f(s.Coordinators, noticingLogs{s.Brokers, c})
 		})
 	})
 }

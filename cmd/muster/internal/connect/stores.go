@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/inspect/groups"
 	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/transfer"
@@ -23,7 +24,9 @@ import (
 type Stores struct {
 	transfer.Stores
 	Brokers *groupapi.Client
-	Client  *Client
+	// Coordinators is Topic, for package groups.
+	Coordinators groups.Topic
+	Client       *Client
 }
 
 // OpenStores gives f both stores. If the offsets topic does not exist, f gets it only with
@@ -35,7 +38,7 @@ func (cl *Client) OpenStores(ctx context.Context, want transfer.Which, toWrite b
 		return err
 	}
 	if len(seeds) > 0 {
-		if s.Brokers, err = groupapi.OpenWith(cl.Dialer, seeds...); err != nil {
+		if s.Brokers, err = groupapi.Open(cl.Dialer, seeds...); err != nil {
 			return err
 		}
 		defer s.Brokers.Close()
@@ -48,7 +51,7 @@ func (cl *Client) OpenStores(ctx context.Context, want transfer.Which, toWrite b
 		}
 		switch {
 		case s.Brokers != nil && (exists || toWrite):
-			s.Topic = s.Brokers
+			s.Topic, s.Coordinators = s.Brokers, s.Brokers
 		case s.Brokers != nil:
 			s.Unborn = true
 		case exists:
@@ -62,7 +65,7 @@ func (cl *Client) OpenStores(ctx context.Context, want transfer.Which, toWrite b
 func (cl *Client) ReadStores(ctx context.Context, want transfer.Which, f func(s Stores) error) error {
 	err := cl.OpenStores(ctx, want, false, f)
 	if errors.Is(err, transfer.ErrNoTopic) {
-		return f(Stores{Stores: transfer.Stores{Registry: cl.Store, Root: cl.Root, Topic: unreachableTopic{}}, Client: cl})
+		return f(Stores{Stores: transfer.Stores{Registry: cl.Store, Root: cl.Root, Topic: unreachableTopic{}}, Coordinators: unreachableTopic{}, Client: cl})
 	}
 	return err
 }
@@ -78,6 +81,37 @@ func (unreachableTopic) Fetch(context.Context, ...string) (map[string]map[regist
 	return nil, registry.ErrNoBroker
 }
 
+func (t unreachableTopic) FetchStable(ctx context.Context, names ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, error) {
+	return t.Fetch(ctx, names...)
+}
+
+func (unreachableTopic) FetchPending(context.Context, ...string) (map[string]map[registry.TopicPartition]groupapi.Offset, map[string]groupapi.Pending, error) {
+	return nil, nil, registry.ErrNoBroker
+}
+
+func (unreachableTopic) DescribeClassic(_ context.Context, names ...string) map[string]groupapi.Classic {
+	return forEach(names, groupapi.Classic{Err: registry.ErrNoBroker})
+}
+
+func (unreachableTopic) DescribeShares(_ context.Context, _ int, names ...string) map[string]groupapi.Shares {
+	return forEach(names, groupapi.Shares{Err: registry.ErrNoBroker})
+}
+
+func (unreachableTopic) Holds(context.Context, ...string) (map[string]groupapi.Hold, error) {
+	return nil, registry.ErrNoBroker
+}
+
+func (unreachableTopic) HidesGroups() bool { return false }
+
+// forEach gives each group the same answer.
+func forEach[A any](names []string, answer A) map[string]A {
+	found := make(map[string]A, len(names))
+	for _, name := range names {
+		found[name] = answer
+	}
+	return found
+}
+
 // LogAsker asks brokers about logs, and says once why some are unknown.
 type LogAsker struct {
 	Command          *cli.Command
@@ -88,7 +122,7 @@ type LogAsker struct {
 	LearnLimit time.Duration
 }
 
-func (s Stores) Logs(c *cli.Command) transfer.EndAsker {
+func (s Stores) Logs(c *cli.Command) transfer.Asker {
 	return &LogAsker{Command: c, Client: s.Brokers, cl: s.Client, LearnLimit: 5 * time.Second}
 }
 

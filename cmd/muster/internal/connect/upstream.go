@@ -99,7 +99,7 @@ func (cl *Client) AskHolds(ctx context.Context, groups ...string) (holds map[str
 		return nil, false
 	}
 	seeds, _ := cl.Seeds(ctx) // the caller's own reads report what fails here
-	daemons, err := groupapi.OpenWith(cl.Dialer, seeds...)
+	daemons, err := groupapi.Open(cl.Dialer, seeds...)
 	if err == nil {
 		defer daemons.Close()
 		holds, _ = daemons.Holds(ctx, groups...)

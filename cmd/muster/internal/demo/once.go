@@ -141,13 +141,13 @@ func (s *show) crashInTransaction(ctx context.Context) error {
 
 // awaitWait returns the transaction that a group waits for, as muster groups describe shows it.
 func (c *cluster) awaitWait(ctx context.Context, group string) (wait *groups.TransactionWait, err error) {
-	brokers, err := groupapi.Open(c.broker)
+	brokers, err := groupapi.Open(groupapi.Dialer{}, c.broker)
 	if err != nil {
 		return nil, err
 	}
 	defer brokers.Close()
 	err = waitFor(ctx, func(ctx context.Context) error {
-		d, _, err := groups.DescribeWith(ctx, c.store, root, group, brokers, nil)
+		d, _, err := groups.Describe(ctx, c.store, root, group, brokers, nil)
 		if err != nil || len(d.Partitions) == 0 || d.Partitions[0].Transaction == nil {
 			return cmp.Or(err, errors.New("the group waits for no transaction"))
 		}

@@ -77,7 +77,7 @@ func (c *cluster) queueJobs(ctx context.Context, brokers *groupapi.Client, topic
 
 func (s *show) shareGroup(ctx context.Context) error {
 	const topic, lastJob = "jobs", "job 5"
-	brokers, err := groupapi.Open(s.broker)
+	brokers, err := groupapi.Open(groupapi.Dialer{}, s.broker)
 	if err != nil {
 		return err
 	}
@@ -97,7 +97,7 @@ func (s *show) shareGroup(ctx context.Context) error {
 	}
 	see := func(done func(*groups.Facts) bool) error {
 		return waitFor(ctx, func(ctx context.Context) error {
-			d, _, err := groups.DescribeWith(ctx, s.store, root, topic, brokers, brokers)
+			d, _, err := groups.Describe(ctx, s.store, root, topic, brokers, brokers)
 			if err != nil {
 				return err
 			}

@@ -41,7 +41,7 @@ func Flags() []cli.Flag {
 // Examine runs the doctor, and with --fix its repairs. failed has the errors of those.
 func Examine(ctx context.Context, c *cli.Command, cl *connect.Client, only []doctor.Code, known []groups.Report,
 	waiting func(int, time.Duration)) (_ *doctor.Report, failed []error, _ error) {
-	d := &doctor.Doctor{Store: cl.Store, Root: cl.Root, Ask: doctor.NetworkWith(cl.Dialer), Settle: c.Duration("settle"), CheckLimits: cl.Store.CheckLimits, Waiting: waiting}
+	d := &doctor.Doctor{Store: cl.Store, Root: cl.Root, Ask: doctor.Network(cl.Dialer), Settle: c.Duration("settle"), Etcd: cl.Store, Waiting: waiting}
 	if !c.Bool("fix") { // a repair always needs the second look
 		d.Known = func(f doctor.Finding) bool { return slices.ContainsFunc(known, f.IsToldBy) }
 	}

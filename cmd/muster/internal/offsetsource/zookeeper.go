@@ -33,7 +33,7 @@ func ReadZooKeeper(ctx context.Context, c *cli.Command, cl *connect.Client, grou
 	if err != nil {
 		return Source{}, err
 	}
-	found, err := transfer.FromZooKeeperWith(ctx, c.String("zookeeper"), login, output.EverySecond(c, "%d nodes read"), groups...)
+	found, err := transfer.FromZooKeeper(ctx, c.String("zookeeper"), login, output.EverySecond(c, "%d nodes read"), groups...)
 	if missing, ok := errors.AsType[*transfer.NotInZooKeeperError](err); ok {
 		if advice := describeAsSpout(ctx, c.String("zookeeper"), login, missing.Group); advice != "" {
 			err = fmt.Errorf("%w; %s", err, advice)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-io/muster/internal/group/placement"
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/historytest"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -206,7 +207,7 @@ func TestDrainEndsEvenTheLastReservation(t *testing.T) {
 		if err != nil || !strings.Contains(fmt.Sprint(r[0].Notices), "a is not drained") {
 			s.Errorf("%+v, %v", r, err)
 		}
-		if entries, _, _ := registry.ReadHistory(s.Context(), s.Store, g); len(entries) != 1 || entries[0].Order.Event != "unreserved" {
+		if entries, _, _ := historytest.Read(s.Context(), s.Store, g); len(entries) != 1 || entries[0].Order.Event != "unreserved" {
 			s.Errorf("the history has %+v", entries)
 		}
 		if s.has(g.ID("a")) || s.has(g.Storage("a")) || s.has(g.Paused()) {

@@ -346,7 +346,7 @@ func withBrokers(ctx context.Context, cl *connect.Client, f func(*groupapi.Clien
 	if err != nil {
 		return err
 	}
-	brokers, err := groupapi.OpenWith(cl.Dialer, seeds...)
+	brokers, err := groupapi.Open(cl.Dialer, seeds...)
 	if err != nil {
 		return err
 	}

@@ -62,9 +62,9 @@ func WithKafka(c *cli.Command, f func(*groupapi.Client) error) error {
 	if err != nil {
 		return cmdline.WrongUse("%w", err)
 	}
-	open := groupapi.OpenKafkaWith
+	open := groupapi.OpenKafka
 	if dialer.UsesSASL() { // no Kafka before 0.10 has these mechanisms, and each try of one would be another login
-		open = groupapi.OpenWith
+		open = groupapi.Open
 	}
 	kafka, err := open(dialer, strings.Split(c.String("kafka"), ",")...)
 	if err != nil {

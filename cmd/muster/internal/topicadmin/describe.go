@@ -69,7 +69,7 @@ func addOffsets(ctx context.Context, cl *connect.Client, d *Description) error {
 	if err != nil {
 		return err
 	}
-	brokers, err := groupapi.OpenWith(cl.Dialer, seeds...)
+	brokers, err := groupapi.Open(cl.Dialer, seeds...)
 	if err != nil {
 		return err
 	}

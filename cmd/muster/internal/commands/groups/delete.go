@@ -89,7 +89,7 @@ func groupRemover(ctx context.Context, c *cli.Command, cl *connect.Client, topic
 	var cause error
 	unreachable := c.Args().Slice()
 	if topic != nil {
-		_, cause = topic.Fetch(ctx, unreachable...)
+		_, _, cause = topic.FetchPending(ctx, unreachable...)
 	}
 	if partial, ok := errors.AsType[*groupapi.PartialError](cause); ok {
 		unreachable, cause = partial.Groups, partial.Err

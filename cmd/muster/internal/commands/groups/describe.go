@@ -71,7 +71,7 @@ func describeGroup(ctx context.Context, c *cli.Command, cl *connect.Client, name
 	hold := cl.AskHold(ctx, name)
 	known, err := cl.WithObserved(ctx, name, func() (err error) {
 		var bad []error
-		d, bad, err = groups.DescribeWith(ctx, cl.Store, cl.Root, name, ends, topic)
+		d, bad, err = groups.Describe(ctx, cl.Store, cl.Root, name, ends, topic)
 		cl.WarnOfGaps(c, bad)
 		return err
 	})

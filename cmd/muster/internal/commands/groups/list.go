@@ -67,7 +67,7 @@ func listGroups(ctx context.Context, c *cli.Command) error {
 			var found []groups.Surveyed
 			var bad []error
 			known, err := cl.WithObserved(ctx, "", func() (err error) {
-				found, bad, err = groups.SurveyWith(ctx, cl.Store, cl.Root, ends, topic)
+				found, bad, err = groups.Survey(ctx, cl.Store, cl.Root, ends, topic)
 				return err
 			})
 			if err != nil {

@@ -140,7 +140,7 @@ func noticeDropped(ctx context.Context, c *cli.Command, cl *connect.Client, name
 	}
 	committed := map[registry.Partition]int64{}
 	err := cl.WithBrokers(ctx, c, func(topic groups.Topic, _ groups.Logs) error {
-		d, _, err := groups.DescribeWith(ctx, cl.Store, cl.Root, name, nil, topic)
+		d, _, err := groups.Describe(ctx, cl.Store, cl.Root, name, nil, topic)
 		if err != nil {
 			return err
 		}
@@ -155,7 +155,7 @@ func noticeDropped(ctx context.Context, c *cli.Command, cl *connect.Client, name
 		return // the order reports a group or an etcd that cannot be read
 	}
 	partitions := slices.SortedFunc(maps.Keys(committed), registry.ComparePartitions)
-	starts, _ := groups.AskLogsWith(ctx, cl.Dialer, live, partitions)
+	starts, _ := groups.AskLogs(ctx, cl.Dialer, live, partitions)
 	dropped := map[string][]string{}
 	for _, p := range partitions {
 		if start, known := starts[p]; known && committed[p] < start {

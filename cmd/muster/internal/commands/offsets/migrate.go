@@ -159,7 +159,7 @@ func withMigrator(ctx context.Context, c *cli.Command, f func(context.Context, *
 		defer topic.Close()
 		m.Topic = topic
 		if kafka != "" {
-			holder, err := groupapi.OpenWith(cl.Dialer, seeds...)
+			holder, err := groupapi.Open(cl.Dialer, seeds...)
 			if err != nil {
 				return err
 			}

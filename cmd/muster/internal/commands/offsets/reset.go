@@ -182,7 +182,7 @@ func undoReset(ctx context.Context, c *cli.Command) error {
 			return err
 		}
 		return cl.OpenStores(ctx, transfer.Which{Registry: true, Topic: true}, false, func(s connect.Stores) error {
-			plan, last, err := s.PlanUndoWith(ctx, group, s.Logs(c), choice)
+			plan, last, err := s.PlanUndo(ctx, group, s.Logs(c), choice)
 			if err != nil {
 				return err
 			}
