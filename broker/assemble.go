@@ -26,7 +26,6 @@ import (
 	"github.com/muster-io/muster/broker/internal/share/delivery"
 	"github.com/muster-io/muster/broker/internal/wire"
 	"github.com/muster-io/muster/internal/access"
-	"github.com/muster-io/muster/internal/agent"
 	"github.com/muster-io/muster/internal/base/diskspace"
 	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/inspect/follower"
@@ -171,14 +170,14 @@ func (d *Daemon) newWireServer() *wire.Server {
 	}
 	options := d.kafkaOptions(api.Options{
 		Self: d.self(), AutoCreateTopics: cfg.AutoCreateTopics, OffsetMetadataMaxBytes: cfg.OffsetMetadataMaxBytes,
-		Offsets: d.offsets, Members: d.coordinator, ConnectedMembers: d.coordinator, ShareGroups: d.coordinator.ShareGroups(),
+		Offsets: d.offsets, Members: d.coordinator, ShareGroups: d.coordinator.ShareGroups(),
 		Describer: d.coordinator, Transactions: d.transactions, Shares: d.shares, Locators: api.Locators{Group: d.host, Transaction: d.host, Share: d.shares},
 		Access: d.guard.Rights(), AccessEditor: d.accessEditor(),
-		Admin: topics, GroupAdmin: topics, StoredTopics: topics,
+		Admin: topics, Agents: d.agents,
 		Quorum: d.client, Usage: d.metrics.Wire.Usage, Drops: d.drops, Observer: d.observer, Checkup: selfCheck{d}, Guard: d.metrics.Guard, Logger: d.log,
 	})
 	d.zk.admin = options.Admin
-	api.Register(srv, apiCluster{d.state, d.producerIDs, topics, d.agents}, options)
+	api.Register(srv, apiCluster{d.state, d.producerIDs, topics}, options)
 	return srv
 }
 
@@ -187,10 +186,11 @@ type apiCluster struct {
 	*cluster.State
 	*admin.ProducerIDs
 	topics *admin.Service
-	agents *agent.Desk
 }
 
-func (c apiCluster) Agents() *agent.Desk { return c.agents }
+func (c apiCluster) HasTopic(ctx context.Context, name string) (bool, error) {
+	return c.topics.HasTopic(ctx, name)
+}
 
 func (c apiCluster) CreateTopic(ctx context.Context, name string) error {
 	return c.topics.AutoCreateTopic(ctx, name)

@@ -180,7 +180,7 @@ func (a *Service) hasNoLog(ctx context.Context, name string) bool {
 	return rec != nil && rec.NoLog
 }
 
-// HasTopic implements api.StoredTopics. It omits the topics in Kafka, about which package api asks Kafka.
+// HasTopic implements api.Cluster. It omits the topics in Kafka, about which package api asks Kafka.
 func (a *Service) HasTopic(ctx context.Context, name string) (bool, error) {
 	rec, err := a.readRecord(ctx, name)
 	return rec != nil && !rec.NoLog && !rec.Kafka, err

@@ -159,10 +159,7 @@ func answerOffset(p partition.Partition, question int64, committed bool) (at par
 // newestEpoch is the leader's epoch, or the log's if a restored registry has an older one.
 // A client that checked an offset against the older epoch would take records for lost.
 func newestEpoch(p partition.Partition) int32 {
-	if log, ok := p.(interface{ LatestEpoch() int32 }); ok {
-		return max(p.LeaderEpoch(), log.LatestEpoch())
-	}
-	return p.LeaderEpoch()
+	return max(p.LeaderEpoch(), p.LatestEpoch())
 }
 
 // epochAt returns the first leader epoch that ends after an offset, or the current one.

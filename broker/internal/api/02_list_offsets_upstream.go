@@ -267,7 +267,5 @@ func (h *handlers) noteListed(topic string, question int64, answer *listedOffset
 	if question >= 0 || question == maxTimestamp {
 		end++ // the offset is that of a record
 	}
-	if listener, ok := h.opts.Kafka.Fetcher.(endListener); ok {
-		listener.Listed(topic, answer.Partition, end)
-	}
+	h.opts.Kafka.Fetcher.Listed(topic, answer.Partition, end)
 }

@@ -192,13 +192,13 @@ func (h *handlers) createMissing(ctx context.Context, may rights, req *kmsg.Meta
 // confirmMissing returns those of the first maxAutoCreate names that the registry is known to lack too.
 // A denial ends a client, so it must not come from a snapshot that lacks a new topic.
 func (h *handlers) confirmMissing(ctx context.Context, names []string) []string {
-	if len(names) == 0 || h.opts.StoredTopics == nil {
+	if len(names) == 0 {
 		return names
 	}
 	ctx, cancel := context.WithTimeout(ctx, lookupWait)
 	defer cancel()
 	return slices.DeleteFunc(names[:min(len(names), maxAutoCreate)], func(name string) bool {
-		stored, err := h.opts.StoredTopics.HasTopic(ctx, name)
+		stored, err := h.cluster.HasTopic(ctx, name)
 		return stored || err != nil
 	})
 }

@@ -62,10 +62,8 @@ func (h *handlers) heartbeat(_ context.Context, r *wire.Request) wire.Answer {
 
 // submitHeartbeat returns a function that waits for the result, or nil if the heartbeat was accepted at once.
 func (h *handlers) submitHeartbeat(r *wire.Request, req *kmsg.HeartbeatRequest) func(context.Context) error {
-	if h.opts.ConnectedMembers != nil {
-		if wait, handled := h.opts.ConnectedMembers.HoldHeartbeat(r); handled {
-			return wait
-		}
+	if wait, handled := h.opts.Members.HoldHeartbeat(r); handled {
+		return wait
 	}
 	if h.opts.Members.TryHeartbeat(req) {
 		return nil

@@ -15,11 +15,10 @@ import (
 // answerAboutAgents answers an agent, or a tool that asks who is watched. It returns nil for any other
 // ApiVersions request. conn ends with the connection.
 func (h *handlers) answerAboutAgents(conn context.Context, r *wire.Request, resp *kmsg.ApiVersionsResponse) wire.Answer {
-	cluster, ok := h.cluster.(interface{ Agents() *agent.Desk })
-	if !ok || cluster.Agents() == nil {
+	if h.opts.Agents == nil {
 		return nil
 	}
-	desk, tags := cluster.Agents(), &r.Body.(*kmsg.ApiVersionsRequest).UnknownTags
+	desk, tags := h.opts.Agents, &r.Body.(*kmsg.ApiVersionsRequest).UnknownTags
 	if value, asked := client.Field(tags, private.TagAgent); asked {
 		caller := agent.Caller{Conn: conn, Remote: r.Remote, Client: r.Client, Rights: h.opts.Access}
 		return func(ctx context.Context) (kmsg.Response, error) {

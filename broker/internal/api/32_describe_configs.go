@@ -91,11 +91,7 @@ func (h *handlers) readSettings(ctx context.Context, req *kmsg.DescribeConfigsRe
 	ctx, cancel := context.WithTimeout(ctx, registryWait)
 	defer cancel()
 	topics.byName, topics.err = h.opts.Admin.TopicSettings(ctx, topicNames)
-	if admin := h.opts.GroupAdmin; admin != nil {
-		groups.byName, groups.err = admin.GroupSettings(ctx, groupNames)
-	} else {
-		groups.err = errNoGroupSettings
-	}
+	groups.byName, groups.err = h.opts.Admin.GroupSettings(ctx, groupNames)
 	return topics, groups
 }
 

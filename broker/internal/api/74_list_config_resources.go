@@ -62,8 +62,8 @@ func (h *handlers) listConfigResources(_ context.Context, r *wire.Request) wire.
 			}
 		}
 	}
-	if admin := h.opts.GroupAdmin; admin != nil && wanted(kmsg.ConfigResourceTypeGroupConfig) {
-		for _, name := range admin.ConfiguredGroups() {
+	if wanted(kmsg.ConfigResourceTypeGroupConfig) {
+		for _, name := range h.opts.Admin.ConfiguredGroups() {
 			add(kmsg.ConfigResourceTypeGroupConfig, name)
 		}
 	}

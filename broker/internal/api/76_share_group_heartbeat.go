@@ -31,9 +31,6 @@ func (h *handlers) shareGroupHeartbeat(_ context.Context, r *wire.Request) wire.
 	if h.opts.ShareGroups == nil { // Java and franz-go pass this code to the application with its message
 		return wire.Ready(failed(refuse(kerr.InvalidRequest, "%s", h.whyNoShareGroups())))
 	}
-	submit := h.opts.ShareGroups.ShareGroupHeartbeat
-	if h.opts.ConnectedMembers != nil {
-		submit = h.opts.ConnectedMembers.Over(r, nil).ShareGroupHeartbeat
-	}
+	submit := h.opts.Members.Over(r, nil).ShareGroupHeartbeat
 	return parked(r.Draining, submit(req, r.ClientID, clientHost(r.Remote), r.Software), failed)
 }

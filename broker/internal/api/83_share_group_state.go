@@ -43,8 +43,8 @@ func (h *handlers) refuseShareState(r *wire.Request, groupID string, partitions 
 // ticketedStates returns the states for a change, bound to its ticket if it has one.
 func (h *handlers) ticketedStates(tags *kmsg.Tags) share.States {
 	ticket, presented := client.Field(tags, private.TagTicket)
-	if tickets, ok := h.opts.Shares.(share.Tickets); ok && presented {
-		return tickets.WithTicket(string(ticket))
+	if presented {
+		return h.opts.Shares.WithTicket(string(ticket))
 	}
 	return h.opts.Shares
 }
@@ -122,8 +122,8 @@ func (h *handlers) readShareSummary(_ context.Context, r *wire.Request) wire.Ans
 		resp, summaries := &kmsg.ReadShareGroupStateSummaryResponse{}, []share.Summary(nil)
 		if refusal == nil {
 			summaries = h.opts.Shares.Summaries(ctx, req.GroupID, parts, deadLetters)
-			if tickets, ok := h.opts.Shares.(share.Tickets); ok && client.HasField(&req.UnknownTags, private.TagTicket) {
-				resp.UnknownTags.Set(private.TagTicket, []byte(tickets.IssueTicket(req.GroupID)))
+			if client.HasField(&req.UnknownTags, private.TagTicket) {
+				resp.UnknownTags.Set(private.TagTicket, []byte(h.opts.Shares.IssueTicket(req.GroupID)))
 			}
 		}
 		for _, t := range req.Topics {

@@ -44,6 +44,15 @@ type Admin interface {
 	// UNKNOWN_TOPIC_OR_PARTITION, INVALID_CONFIG.
 	AlterTopic(ctx context.Context, a AlterTopic) error
 
+	// GroupSettings returns the settings of groups, own and inherited. The groups need not exist.
+	GroupSettings(ctx context.Context, groups []string) (map[string][]Setting, error)
+
+	// AlterGroup is AlterTopic for a group. Errors: INVALID_CONFIG.
+	AlterGroup(ctx context.Context, group string, changes []SettingChange, replace, validateOnly bool) error
+
+	// ConfiguredGroups returns the groups that have settings of their own.
+	ConfiguredGroups() []string
+
 	// LogDir is where this daemon has its logs.
 	LogDir() LogDir
 }

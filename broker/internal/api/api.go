@@ -83,7 +83,6 @@ func Register(srv *wire.Server, c Cluster, o Options) {
 	if o.ProduceMaxWait <= 0 {
 		o.ProduceMaxWait = DefaultProduceMaxWait
 	}
-	o.defaultToGroups()
 	h := &handlers{cluster: c, opts: o, versions: srv.Versions, sessions: sessionTable{cache: newSessionCache()}, audit: audit.NewLog(o.Logger, o.Access),
 		converting: make(chan struct{}, runtime.GOMAXPROCS(0)), refusedTransactions: rate.Sometimes{Interval: time.Minute}}
 	declineNotServed(srv)

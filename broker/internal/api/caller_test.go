@@ -30,8 +30,6 @@ func (o *callerOffsets) Fetch(req *api.OffsetFetchRequest) func(context.Context)
 	return o.tableGroups.Fetch(req)
 }
 
-func (o *callerOffsets) RefuseReset(_ context.Context, _ string, _ []api.OffsetCommit) {}
-
 func (o *callerOffsets) Delete(_ context.Context, c api.Caller, _ string, _ []api.OffsetFetch) error {
 	o.callers = append(o.callers, c)
 	return nil
@@ -58,7 +56,7 @@ func TestCallerByClientID(t *testing.T) {
 		"muster-daemon":  {api.CallerDaemon, false},
 	} {
 		srv, got, requests := wire.New(wire.Options{}), &callerOffsets{}, d.requests()
-		api.Register(srv, d, api.Options{Offsets: got, Groups: tableGroups{}})
+		api.Register(srv, d, api.Options{Offsets: got})
 		commit, fetch := requests["OffsetCommit"].(*kmsg.OffsetCommitRequest), requests["OffsetFetch"].(*kmsg.OffsetFetchRequest)
 		commit.Version, commit.Generation, fetch.Version = 2, -1, 2
 		for _, req := range []kmsg.Request{commit, fetch, requests["OffsetDelete"], requests["DeleteGroups"]} {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/partition"
 	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/agent"
 	"github.com/muster-io/muster/internal/base/contain"
 	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/internal/kafka/checkup"
@@ -19,7 +20,7 @@ import (
 )
 
 // Cluster is what the handlers ask of the daemon. Every method may be called by
-// many connections at once, and none but CreateTopic and ProducerID may block.
+// many connections at once, and none but CreateTopic, HasTopic and ProducerID may block.
 //
 // Errors that a client is to be told are (or wrap) a *kerr.Error. Any other error
 // becomes UNKNOWN_SERVER_ERROR on the wire and a line in the log. The code of a failure that
@@ -42,14 +43,11 @@ type Cluster interface {
 	// client is then told LEADER_NOT_AVAILABLE and asks again.
 	CreateTopic(ctx context.Context, name string) error
 
+	// HasTopic reports whether the registry has a topic of that name for clients, which Snapshot may not show yet.
+	HasTopic(ctx context.Context, name string) (bool, error)
+
 	// ProducerID is an id that no producer has had before.
 	ProducerID(ctx context.Context) (int64, error)
-}
-
-// StoredTopics knows the topics that a Snapshot does not show yet.
-type StoredTopics interface {
-	// HasTopic reports whether the registry has a topic of that name for clients.
-	HasTopic(ctx context.Context, name string) (bool, error)
 }
 
 // Snapshot is the brokers and topics of one registry revision, immutable.
@@ -144,21 +142,13 @@ type Options struct {
 
 	// Offsets serves OffsetCommit, OffsetFetch, OffsetDelete and DeleteGroups, Describer serves
 	// ListGroups and DescribeGroups, and Locators serve FindCoordinator. Without a field its
-	// requests are not served, unless Groups is set.
+	// requests are not served.
 	Offsets   Offsets
 	Describer Describer
 	Locators  Locators
 
-	// Groups stands in for those of Offsets, Describer and Locators.Group that are nil.
-	Groups Groups
-
 	// Members serves the requests of the members of Kafka groups. Without it they are not served.
 	Members Members
-	// OrderedMembers, if set, takes JoinGroup and ConsumerGroupHeartbeat in place of Members.
-	OrderedMembers OrderedMembers
-
-	// ConnectedMembers, if set, takes the place of OrderedMembers, and also takes the other heartbeats.
-	ConnectedMembers ConnectedMembers
 
 	// ShareGroups coordinates share groups, together with Members. Without it their consumers are refused.
 	ShareGroups ShareGroups
@@ -172,10 +162,6 @@ type Options struct {
 
 	// Admin answers what administers topics. Without it those requests are not served.
 	Admin Admin
-	// GroupAdmin adds the settings of groups to Admin. Without it that type of resource is refused.
-	GroupAdmin GroupAdmin
-	// StoredTopics is asked before Metadata denies the creation of a topic. Without it the Snapshot decides.
-	StoredTopics StoredTopics
 	// Quorum serves DescribeQuorum. Without it that is not served.
 	Quorum Quorum
 
@@ -189,6 +175,9 @@ type Options struct {
 
 	// Drops hears of the refusals that a producer cannot notice. May be nil.
 	Drops Drops
+
+	// Agents answers the agents of other hosts. May be nil.
+	Agents *agent.Desk
 
 	// Observer tells Muster's tools about the progress of groups. May be nil.
 	Observer *groups.Observer

@@ -16,15 +16,30 @@ import (
 //
 // Errors are as those of Cluster.
 type Offsets interface {
-	// These are as in Groups.
+	// Partitions are those of some topics that the registry has at this moment; the
+	// snapshot is always a little behind. A name may come several times.
 	Partitions(ctx context.Context, topics []string) (map[string]map[int32]bool, error)
+
+	// CommitToRegistry stores what has no Err yet, each under the home of its partition,
+	// and sets Err where that fails. Of a partition that is there twice the last counts.
+	// A group that is migrated has it stored in the topic, too, or only there.
 	CommitToRegistry(group string, commits []OffsetCommit) (wait func(context.Context))
+
+	// FetchFromRegistry reads the offsets of partitions; Offset is offsets.None where
+	// there is none.
 	FetchFromRegistry(ctx context.Context, group string, list []OffsetFetch)
+
+	// Commit stores what has no Err yet in the topic, and sets Err where that fails.
 	Commit(req *OffsetCommitRequest) (wait func(context.Context) error)
+
+	// Fetch reads offsets from the topic. The error is about the group as a whole.
 	Fetch(req *OffsetFetchRequest) (wait func(context.Context) error)
 
-	// These are as in Groups, but may also remove offsets from the registry.
+	// Delete removes offsets from the topic, and perhaps from the registry. It sets Err where that is
+	// refused. The error is about the group as a whole.
 	Delete(ctx context.Context, caller Caller, group string, list []OffsetFetch) error
+
+	// DeleteGroup removes a group with its offsets.
 	DeleteGroup(ctx context.Context, caller Caller, group string) error
 
 	// RefuseReset sets Err for the commits that would change the offsets of a group behind
@@ -56,46 +71,6 @@ type Locator interface {
 // Locators has a Locator for each type of key in FindCoordinator. A type without one is refused.
 type Locators struct {
 	Group, Transaction, Share Locator
-}
-
-// Groups serves groups that have offsets but no members, in place of Offsets, Describer and
-// Locators.Group. The rules of Offsets hold for its methods.
-type Groups interface {
-	// Coordinator is the broker that coordinates a group. A cluster that has no place
-	// for coordinators yet gets one; until then the error is COORDINATOR_NOT_AVAILABLE.
-	Coordinator(ctx context.Context, group string) (Broker, error)
-
-	// Partitions are those of some topics that the registry has at this moment; the
-	// snapshot is always a little behind. A name may come several times.
-	Partitions(ctx context.Context, topics []string) (map[string]map[int32]bool, error)
-
-	// CommitToRegistry stores what has no Err yet, each under the home of its partition,
-	// and sets Err where that fails. Of a partition that is there twice the last counts.
-	// A group that is migrated has it stored in the topic, too, or only there.
-	CommitToRegistry(group string, commits []OffsetCommit) (wait func(context.Context))
-
-	// FetchFromRegistry reads the offsets of partitions; Offset is offsets.None where
-	// there is none.
-	FetchFromRegistry(ctx context.Context, group string, list []OffsetFetch)
-
-	// Commit stores what has no Err yet in the topic, and sets Err where that fails.
-	Commit(req *OffsetCommitRequest) (wait func(context.Context) error)
-
-	// Fetch reads offsets from the topic. The error is about the group as a whole.
-	Fetch(req *OffsetFetchRequest) (wait func(context.Context) error)
-
-	// Delete removes offsets from the topic, and sets Err where that is refused. The
-	// error is about the group as a whole.
-	Delete(ctx context.Context, group string, list []OffsetFetch) error
-
-	// Groups are the groups that this broker coordinates.
-	Groups(ctx context.Context) ([]string, error)
-
-	// Describe tells whether there is a group.
-	Describe(ctx context.Context, group string) (there bool, err error)
-
-	// DeleteGroup removes a group with its offsets.
-	DeleteGroup(ctx context.Context, group string) error
 }
 
 // OffsetCommitRequest is a commit of a group to the topic.

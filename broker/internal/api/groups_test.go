@@ -20,11 +20,13 @@ type fakeGroups struct {
 }
 
 // served stands for what no test asks of fakeGroups.
-type served interface{ api.Groups }
+type served interface{ api.Offsets }
 
 func (g *fakeGroups) Partitions(context.Context, []string) (map[string]map[int32]bool, error) {
 	return g.there, g.err
 }
+
+func (g *fakeGroups) RefuseReset(context.Context, string, []api.OffsetCommit) {}
 
 func (g *fakeGroups) Commit(*api.OffsetCommitRequest) func(context.Context) error {
 	return func(context.Context) error { return nil }
@@ -49,7 +51,7 @@ func (g *fakeGroups) FetchFromRegistry(_ context.Context, _ string, list []api.O
 // for "nothing is committed".
 func TestUnknownIsWhatTheRegistrySays(t *testing.T) {
 	groups := &fakeGroups{}
-	b := start(t, api.Options{Groups: groups})
+	b := start(t, api.Options{Offsets: groups})
 	b.addTopic("orders", 1)
 	client := b.dial(t)
 	for name, c := range map[string]struct {
@@ -87,7 +89,7 @@ func TestUnknownIsWhatTheRegistrySays(t *testing.T) {
 // What fetches of later versions have no topic for is read all the same; only an id that
 // is not known cannot be.
 func TestFetchOfLaterVersionsAsksForNoTopic(t *testing.T) {
-	b := start(t, api.Options{Groups: &fakeGroups{err: errors.New("no answer")}})
+	b := start(t, api.Options{Offsets: &fakeGroups{err: errors.New("no answer")}})
 	client := b.dial(t)
 	for version := int16(2); version <= 10; version++ {
 		req := kmsg.NewPtrOffsetFetchRequest()
@@ -116,7 +118,7 @@ func TestFetchOfLaterVersionsAsksForNoTopic(t *testing.T) {
 // again, and is not told that another owns it.
 func TestFencedFetchOfAPartitionNotSeenYet(t *testing.T) {
 	groups := &fakeGroups{there: map[string]map[int32]bool{"new": {0: true}}}
-	b := start(t, api.Options{Groups: groups})
+	b := start(t, api.Options{Offsets: groups})
 	client := b.dial(t)
 	req := kmsg.NewPtrOffsetFetchRequest()
 	req.Version = 8
@@ -133,7 +135,7 @@ func TestFencedFetchOfAPartitionNotSeenYet(t *testing.T) {
 // A small request must not ask for an answer of gigabytes, by naming one partition with
 // metadata a million times.
 func TestFetchOfTooManyPartitions(t *testing.T) {
-	b := start(t, api.Options{Groups: &fakeGroups{}})
+	b := start(t, api.Options{Offsets: &fakeGroups{}})
 	for _, version := range []int16{0, 2, 8, 10} {
 		for _, n := range []int{50_000, 50_001} {
 			req := kmsg.NewPtrOffsetFetchRequest()
@@ -166,7 +168,7 @@ func (*largeGroup) Fetch(req *api.OffsetFetchRequest) func(context.Context) erro
 // A request may repeat a group, until the repetitions reach the limit on partitions.
 func TestFetchOfARepeatedGroup(t *testing.T) {
 	req := &kmsg.OffsetFetchRequest{Version: 8, Groups: []kmsg.OffsetFetchRequestGroup{{Group: "g"}, {Group: "g"}, {Group: "g"}}}
-	got := ask[*kmsg.OffsetFetchResponse](start(t, api.Options{Groups: &largeGroup{}}).dial(t), req).Groups
+	got := ask[*kmsg.OffsetFetchResponse](start(t, api.Options{Offsets: &largeGroup{}}).dial(t), req).Groups
 	for i, g := range got[:2] {
 		if g.ErrorCode != 0 || len(g.Topics[0].Partitions) != 60_000 {
 			t.Errorf("answer %d is incomplete: error %d", i, g.ErrorCode)

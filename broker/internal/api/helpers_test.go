@@ -107,6 +107,8 @@ func (c *fakeCluster) CreateTopic(_ context.Context, name string) error {
 	return err
 }
 
+func (c *fakeCluster) HasTopic(context.Context, string) (bool, error) { return false, nil }
+
 func (c *fakeCluster) ProducerID(context.Context) (int64, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

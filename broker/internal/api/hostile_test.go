@@ -51,14 +51,14 @@ func (closedCluster) CreateTopic(context.Context, string) error { return kerr.Po
 // closedAdmin says that it does what it is asked.
 type closedAdmin struct{ fakeAdmin }
 
-func (closedAdmin) GroupSettings(context.Context, []string) (map[string][]api.Setting, error) {
+func (fakeAdmin) GroupSettings(context.Context, []string) (map[string][]api.Setting, error) {
 	return nil, nil
 }
 
-func (closedAdmin) AlterGroup(context.Context, string, []api.SettingChange, bool, bool) error {
+func (fakeAdmin) AlterGroup(context.Context, string, []api.SettingChange, bool, bool) error {
 	return nil
 }
-func (closedAdmin) ConfiguredGroups() []string { return []string{"g"} }
+func (fakeAdmin) ConfiguredGroups() []string { return []string{"g"} }
 
 func (a closedAdmin) CreateTopic(context.Context, api.NewTopic) (api.CreatedTopic, error) {
 	return api.CreatedTopic{Partitions: 1, ReplicationFactor: 1, Settings: a.BrokerSettings()}, nil
@@ -67,8 +67,6 @@ func (a closedAdmin) CreateTopic(context.Context, api.NewTopic) (api.CreatedTopi
 func (a closedAdmin) DeleteTopic(_ context.Context, name string, _ uuid.UUID) (uuid.UUID, error) {
 	return a.topic(name).ID, nil
 }
-
-func (g tableGroups) On(time.Time) api.Members { return g }
 
 func (tableGroups) Over(*wire.Request, group.Viewer) api.MemberConnection {
 	return struct {
@@ -96,17 +94,14 @@ func serveEverything(t testing.TB, edits ...func(*api.Options)) (*wire.Server, *
 		AutoCreateTopics: true,
 		FetchMaxWait:     time.Microsecond,
 		ProduceMaxWait:   time.Microsecond,
-		Groups:           tableGroups{},
+		Offsets:          tableGroups{},
+		Describer:        tableGroups{},
 		Members:          tableGroups{},
 		ShareGroups:      fixedShareGroups{},
-		ConnectedMembers: tableGroups{},
-		OrderedMembers:   tableGroups{},
 		Admin:            closedAdmin{fakeAdmin{c}},
-		GroupAdmin:       closedAdmin{},
-		StoredTopics:     noStoredTopics{},
 		Transactions:     fixedTransactions{},
 		Shares:           fixedShares{},
-		Locators:         api.Locators{Transaction: tableGroups{}},
+		Locators:         api.Locators{Group: tableGroups{}, Transaction: tableGroups{}},
 		Quorum:           fakeQuorum{},
 		Checkup:          fullDisk{},
 		Drops:            drops.New(prometheus.NewRegistry()),
@@ -114,8 +109,7 @@ func serveEverything(t testing.TB, edits ...func(*api.Options)) (*wire.Server, *
 	}
 	for i, v := 0, reflect.ValueOf(o); i < v.NumField(); i++ {
 		name := v.Type().Field(i).Name
-		byGroups := name == "Offsets" || name == "Describer"
-		if f := v.Field(i); f.Kind() == reflect.Interface && f.IsNil() && !byGroups {
+		if f := v.Field(i); f.Kind() == reflect.Interface && f.IsNil() {
 			t.Fatalf("Options.%s is not set: its requests would not be tried", name)
 		}
 	}
@@ -126,10 +120,6 @@ func serveEverything(t testing.TB, edits ...func(*api.Options)) (*wire.Server, *
 	api.Register(srv, closedCluster{c}, o)
 	return srv, c
 }
-
-type noStoredTopics struct{}
-
-func (noStoredTopics) HasTopic(context.Context, string) (bool, error) { return false, nil }
 
 // tableGroups answers about any group what costs nothing.
 type tableGroups struct{}
@@ -165,10 +155,23 @@ func (tableGroups) Fetch(req *api.OffsetFetchRequest) func(context.Context) erro
 	return func(context.Context) error { return nil }
 }
 
-func (tableGroups) Delete(context.Context, string, []api.OffsetFetch) error { return nil }
-func (tableGroups) Groups(context.Context) ([]string, error)                { return []string{"g"}, nil }
-func (tableGroups) Describe(_ context.Context, group string) (bool, error)  { return group == "g", nil }
-func (tableGroups) DeleteGroup(context.Context, string) error               { return nil }
+func (tableGroups) RefuseReset(context.Context, string, []api.OffsetCommit)             {}
+func (tableGroups) Delete(context.Context, api.Caller, string, []api.OffsetFetch) error { return nil }
+func (tableGroups) DeleteGroup(context.Context, api.Caller, string) error               { return nil }
+
+func (tableGroups) ListGroups(context.Context, bool) ([]kmsg.ListGroupsResponseGroup, error) {
+	return []kmsg.ListGroupsResponseGroup{{Group: "g", GroupState: "Empty", GroupType: "classic"}}, nil
+}
+
+func (tableGroups) DescribeGroups(_ context.Context, names []string, _ bool) ([]kmsg.DescribeGroupsResponseGroup, []error) {
+	list := make([]kmsg.DescribeGroupsResponseGroup, len(names))
+	for i, name := range names {
+		if name == "g" {
+			list[i].State = "Empty"
+		}
+	}
+	return list, make([]error, len(names))
+}
 
 func (tableGroups) JoinGroup(req *kmsg.JoinGroupRequest, _, _ string) func(context.Context) (kmsg.Response, error) {
 	return wire.Ready(req.ResponseKind())

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"sync"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -17,41 +16,29 @@ import (
 // Each method submits its request at once, and the function that it returns waits. An error
 // comes without a response.
 type Members interface {
-	JoinGroup(req *kmsg.JoinGroupRequest, clientID, host string) func(context.Context) (kmsg.Response, error)
+	// Over returns the connection of a request. Unless viewer is nil, regular expressions match only the
+	// topics that it sees. Only a wire.Handler may call it.
+	Over(r *wire.Request, viewer group.Viewer) MemberConnection
+
 	SyncGroup(*kmsg.SyncGroupRequest) func(context.Context) (kmsg.Response, error)
 	LeaveGroup(*kmsg.LeaveGroupRequest) func(context.Context) (kmsg.Response, error)
-	Heartbeat(*kmsg.HeartbeatRequest) func(context.Context) error
-
-	// ConsumerGroupHeartbeat may hold the response, but no longer than until release is closed.
-	ConsumerGroupHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, clientID, host, software string, release <-chan struct{}) func(context.Context) (kmsg.Response, error)
 	// DescribeConsumerGroups returns an entry or an error for each name.
 	DescribeConsumerGroups(ctx context.Context, names []string) ([]kmsg.ConsumerGroupDescribeResponseGroup, []error)
 
+	// HoldHeartbeat takes a Heartbeat request, or leaves it to TryHeartbeat. wait is nil if the heartbeat
+	// was accepted and is not held. Only a wire.Handler may call it.
+	HoldHeartbeat(r *wire.Request) (wait func(context.Context) error, handled bool)
 	// TryHeartbeat reports whether a heartbeat was accepted at once. If not, Heartbeat decides.
 	TryHeartbeat(*kmsg.HeartbeatRequest) bool
+	Heartbeat(*kmsg.HeartbeatRequest) func(context.Context) error
 }
 
-// OrderedMembers serves the requests that state what a member owns. They must not count once
-// a request on a newer connection has overtaken them.
-type OrderedMembers interface {
-	// On returns the Members of a connection that was opened at that time.
-	On(connected time.Time) Members
-}
-
-// ConnectedMembers serves members with regard to their connections: it holds heartbeats, and notices
-// when a client hangs up. Only a wire.Handler may call it.
-type ConnectedMembers interface {
-	// Over is like OrderedMembers.On, for one request. Unless viewer is nil, regular expressions
-	// match only the topics that it sees.
-	Over(r *wire.Request, viewer group.Viewer) MemberConnection
-	// HoldHeartbeat takes a Heartbeat request, or leaves it to Members. wait is nil if the heartbeat
-	// was accepted and is not held.
-	HoldHeartbeat(r *wire.Request) (wait func(context.Context) error, handled bool)
-}
-
-// MemberConnection serves a request of a member of any kind of group.
+// A MemberConnection serves the requests that state what a member owns. They must not count once a request
+// on a newer connection has overtaken them. The coordinator also notices when the client hangs up.
 type MemberConnection interface {
-	Members
+	JoinGroup(req *kmsg.JoinGroupRequest, clientID, host string) func(context.Context) (kmsg.Response, error)
+	// ConsumerGroupHeartbeat may hold the response, but no longer than until release is closed.
+	ConsumerGroupHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, clientID, host, software string, release <-chan struct{}) func(context.Context) (kmsg.Response, error)
 	ShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, clientID, host, software string) func(context.Context) (kmsg.Response, error)
 }
 
@@ -61,18 +48,12 @@ type viewer struct {
 	version uint64
 }
 
-func (h *handlers) membersFor(r *wire.Request) Members {
+func (h *handlers) membersFor(r *wire.Request) MemberConnection {
 	var sees group.Viewer
 	if may := h.rightsOf(r); may.acls != nil && may.acls.Enforce {
 		sees = viewer{may, may.version()}
 	}
-	switch {
-	case h.opts.ConnectedMembers != nil:
-		return h.opts.ConnectedMembers.Over(r, sees)
-	case h.opts.OrderedMembers != nil:
-		return h.opts.OrderedMembers.On(r.Connected)
-	}
-	return h.opts.Members
+	return h.opts.Members.Over(r, sees)
 }
 
 func (h *handlers) registerMembers(srv *wire.Server) {

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/internal/api"
+	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/wire"
 	"github.com/muster-io/muster/internal/testkit/anyreq"
 	"github.com/muster-io/muster/internal/testkit/bubble"
@@ -20,6 +21,13 @@ type failingMembers struct {
 	tableGroups
 	err  error
 	left atomic.Int32
+}
+
+func (g *failingMembers) Over(*wire.Request, group.Viewer) api.MemberConnection {
+	return struct {
+		*failingMembers
+		fixedShareGroups
+	}{g, fixedShareGroups{g.err}}
 }
 
 func (g *failingMembers) JoinGroup(*kmsg.JoinGroupRequest, string, string) func(context.Context) (kmsg.Response, error) {

@@ -51,10 +51,20 @@ func (d *failingDaemon) Coordinator(context.Context, string) (api.Broker, error)
 }
 func (d *failingDaemon) Commit(*api.OffsetCommitRequest) func(context.Context) error { return d.wait }
 func (d *failingDaemon) Fetch(*api.OffsetFetchRequest) func(context.Context) error   { return d.wait }
-func (d *failingDaemon) Delete(context.Context, string, []api.OffsetFetch) error     { return d.err }
-func (d *failingDaemon) Groups(context.Context) ([]string, error)                    { return nil, d.err }
-func (d *failingDaemon) Describe(context.Context, string) (bool, error)              { return false, d.err }
-func (d *failingDaemon) DeleteGroup(context.Context, string) error                   { return d.err }
+func (d *failingDaemon) HasTopic(context.Context, string) (bool, error)              { return false, d.err }
+
+func (d *failingDaemon) Delete(context.Context, api.Caller, string, []api.OffsetFetch) error {
+	return d.err
+}
+func (d *failingDaemon) DeleteGroup(context.Context, api.Caller, string) error { return d.err }
+
+func (d *failingDaemon) ListGroups(context.Context, bool) ([]kmsg.ListGroupsResponseGroup, error) {
+	return nil, d.err
+}
+
+func (d *failingDaemon) DescribeGroups(context.Context, []string, bool) ([]kmsg.DescribeGroupsResponseGroup, []error) {
+	return make([]kmsg.DescribeGroupsResponseGroup, 1), []error{d.err}
+}
 
 func (d *failingDaemon) CommitToRegistry(_ string, commits []api.OffsetCommit) func(context.Context) {
 	return func(context.Context) { commits[0].Err = d.err }
@@ -145,7 +155,8 @@ func codesOnPage(t *testing.T) map[string][][]int16 {
 // eachFailedResponse sends every version of the page's requests to a daemon that fails with err.
 func eachFailedResponse(t *testing.T, failure error, check func(name string, version int16, codes []int16)) {
 	srv, d := wire.New(wire.Options{}), newFailingDaemon(failure)
-	api.Register(srv, d, api.Options{Groups: d, Members: d, ShareGroups: fixedShareGroups{failure}, Transactions: fixedTransactions{failure}, Shares: fixedShares{failure}, AutoCreateTopics: true})
+	api.Register(srv, d, api.Options{Offsets: d, Describer: d, Locators: api.Locators{Group: d},
+		Members: d, ShareGroups: fixedShareGroups{failure}, Transactions: fixedTransactions{failure}, Shares: fixedShares{failure}, AutoCreateTopics: true})
 	served := srv.Versions()
 	for name, req := range d.requests() {
 		versions := served[slices.IndexFunc(served, func(v wire.VersionRange) bool { return v.Key == req.Key() })]
@@ -199,7 +210,7 @@ func TestRefusalsKeepTheirCodes(t *testing.T) {
 func TestOnlyLibrdkafkaIsToldThatOffsetsAreUnstable(t *testing.T) {
 	for failure, code := range map[error]int16{coordinator.ErrLoading: 14, coordinator.ErrNotCoordinator: 16, kerr.UnknownMemberID: 25} {
 		d := newFailingDaemon(failure)
-		b := start(t, api.Options{Groups: d})
+		b := start(t, api.Options{Offsets: d})
 		for _, c := range []struct {
 			software       string
 			version        int16

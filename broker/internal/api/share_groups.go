@@ -12,8 +12,6 @@ import (
 
 // ShareGroups is the coordinator of share groups (KIP-932). Its errors wrap their Kafka code.
 type ShareGroups interface {
-	// ShareGroupHeartbeat submits a heartbeat, and returns a function that waits for the response.
-	ShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, clientID, host, software string) func(context.Context) (kmsg.Response, error)
 	// DescribeShareGroups returns an entry or an error for each name.
 	DescribeShareGroups(ctx context.Context, names []string) ([]kmsg.ShareGroupDescribeResponseGroup, []error)
 	// SharePartitions lists the partitions of which a group has state, sorted by topic name and number.

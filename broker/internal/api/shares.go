@@ -22,6 +22,7 @@ type Shares interface {
 
 	// States serves only the partitions that this daemon leads.
 	share.States
+	share.Tickets
 }
 
 func (h *handlers) registerShares(srv *wire.Server) {

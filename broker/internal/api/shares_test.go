@@ -23,6 +23,10 @@ func (f fixedShares) Serve(_ context.Context, req *share.Request) (func(context.
 	return func(context.Context) share.Response { return resp }, nil
 }
 
+func (fixedShares) IssueTicket(string) string { return "ticket" }
+
+func (f fixedShares) WithTicket(string) share.States { return f }
+
 func (f fixedShares) Admit() error { return f.err }
 
 func (f fixedShares) Initialize(_ context.Context, _ string, _ int32, starts []share.Start) []error {

@@ -27,14 +27,8 @@ type KafkaFetcher interface {
 	Stop(*fetchcache.Waiter)
 	MaxResponse() int
 	Trimmed(topic string, partition int32, start int64)
-}
-
-// An endListener is a KafkaFetcher that wants to know the offsets that ListOffsets has returned.
-type endListener interface {
 	Listed(topic string, partition int32, end int64)
 }
-
-var _ endListener = (*fetchcache.Windows)(nil)
 
 const (
 	// silentWait is how long a request waits for a broker that stands still, if its client would not

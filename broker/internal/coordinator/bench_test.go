@@ -14,9 +14,10 @@ import (
 // mute is a machine that costs nothing.
 type mute struct{ records, committed int64 }
 
-func (m *mute) Apply(int64, []byte, []byte) { m.records++ }
-func (m *mute) Committed(offset int64)      { m.committed = offset }
-func (m *mute) Revert(int64)                {}
+func (m *mute) Apply(int64, []byte, []byte)      { m.records++ }
+func (m *mute) Load(int64, []byte, []byte) error { m.records++; return nil }
+func (m *mute) Committed(offset int64)           { m.committed = offset }
+func (m *mute) Revert(int64)                     {}
 
 // BenchmarkSubmit has 64 submitters of one record each, that wait for the answer.
 func BenchmarkSubmit(b *testing.B) {

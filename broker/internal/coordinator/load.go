@@ -69,7 +69,6 @@ func (c *core[M]) loadBatch(batch *recordbatch.Batch) {
 		return
 	}
 	var r recordbatch.Record
-	checked, _ := any(c.machine).(loader)
 	i := int32(0)
 	for ; len(records) > 0 && i < batch.NumRecords; i++ {
 		records, err = r.Parse(records)
@@ -84,9 +83,7 @@ func (c *core[M]) loadBatch(batch *recordbatch.Batch) {
 		if offset < from {
 			continue
 		}
-		if checked == nil {
-			c.machine.Apply(offset, r.Key, r.Value)
-		} else if err := checked.Load(offset, r.Key, r.Value); err != nil {
+		if err := c.machine.Load(offset, r.Key, r.Value); err != nil {
 			c.load.isBad(offset, err)
 			continue
 		}

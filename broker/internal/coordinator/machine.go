@@ -10,14 +10,14 @@ type Record struct {
 
 // Machine is the state of one partition of a coordinator topic. It does no I/O, reads
 // no clock, and is used by one goroutine at a time.
-//
-// If it also has a method Load(offset int64, key, value []byte) error, a load calls that
-// instead of Apply, and reports each error as a BadRecord.
 type Machine interface {
 	// Apply takes in the record at an offset. What follows sees it at once. A record
 	// that cannot be understood is the machine's to count and to pass over. key and
 	// value are not to be kept.
 	Apply(offset int64, key, value []byte)
+
+	// Load is Apply for a record that was in the log before. The load reports each error as a BadRecord.
+	Load(offset int64, key, value []byte) error
 
 	// Committed tells the high watermark: what was applied below it is shown to readers
 	// from now on.
@@ -26,11 +26,6 @@ type Machine interface {
 	// Revert undoes what was applied at and after an offset, because it could not be
 	// appended.
 	Revert(offset int64)
-}
-
-// loader is the optional method of a Machine.
-type loader interface {
-	Load(offset int64, key, value []byte) error
 }
 
 // Result is what a request makes of a machine.

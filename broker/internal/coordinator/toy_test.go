@@ -31,6 +31,11 @@ type applied struct {
 
 func newToy(int32) *toy { return &toy{state: map[string]string{}, shown: map[string]string{}} }
 
+func (t *toy) Load(offset int64, key, value []byte) error {
+	t.Apply(offset, key, value)
+	return nil
+}
+
 func (t *toy) Apply(offset int64, key, value []byte) {
 	if offset < t.next {
 		t.faults = append(t.faults, "an offset is not above the one before it")

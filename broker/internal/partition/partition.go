@@ -61,6 +61,10 @@ type Partition interface {
 	// watermark; ok is false if the partition is empty.
 	MaxTimestamp() (at TimedOffset, ok bool, err error)
 
+	// LatestEpoch is the leader epoch that was written last, or -1. After a restore of the registry it may
+	// exceed LeaderEpoch.
+	LatestEpoch() int32
+
 	// EpochEnd returns the largest leader epoch up to the given one that the partition
 	// has, and the offset at which it ended, or End if it has not. Both are -1 for an
 	// epoch that is still to come.

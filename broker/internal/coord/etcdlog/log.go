@@ -293,6 +293,9 @@ func (l *Log) MaxBatchBytes() int { return min(int(l.maxBatch.Load()), l.w.maxRe
 // LeaderEpoch implements partition.Partition.
 func (l *Log) LeaderEpoch() int32 { return l.lead.Epoch }
 
+// LatestEpoch implements partition.Partition. The records are in the registry, so none is newer than its epoch.
+func (l *Log) LatestEpoch() int32 { return l.LeaderEpoch() }
+
 // EpochEnd implements partition.Partition. No leader ever truncates the log, so a reader of
 // any epoch may go on where it is.
 func (l *Log) EpochEnd(epoch int32) (known int32, end int64) {

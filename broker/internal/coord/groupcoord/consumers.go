@@ -16,10 +16,6 @@ import (
 
 // ConsumerGroupHeartbeat is like JoinGroup. If the group holds the heartbeat, closing release
 // ends the hold.
-func (m *Manager) ConsumerGroupHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, clientID, host, software string, release <-chan struct{}) func(context.Context) (kmsg.Response, error) {
-	return connection{Manager: m}.ConsumerGroupHeartbeat(req, clientID, host, software, release)
-}
-
 func (m connection) ConsumerGroupHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, clientID, host, software string, release <-chan struct{}) func(context.Context) (kmsg.Response, error) {
 	h, err := m.opts.Groups.ParseHeartbeat(req, group.Client{ID: clientID, Host: host, Software: software, Viewer: m.viewer})
 	if err != nil {

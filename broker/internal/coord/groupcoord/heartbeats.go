@@ -13,7 +13,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/wire"
 )
 
-// Over implements api.ConnectedMembers.
+// Over implements api.Members.
 func (m *Manager) Over(r *wire.Request, viewer group.Viewer) api.MemberConnection {
 	return connection{m, r.Connected, viewer, r}
 }
@@ -98,7 +98,7 @@ func (b *heldBeat) begin(t *shard, now time.Time) error {
 	return t.groups.Beat(&b.Beat, now)
 }
 
-// HoldHeartbeat implements api.ConnectedMembers.
+// HoldHeartbeat implements api.Members.
 func (m *Manager) HoldHeartbeat(r *wire.Request) (wait func(context.Context) error, handled bool) {
 	req := r.Body.(*kmsg.HeartbeatRequest)
 	var library group.Library

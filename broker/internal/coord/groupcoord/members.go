@@ -21,25 +21,18 @@ type connection struct {
 	*Manager
 	opened  time.Time
 	viewer  group.Viewer
-	request *wire.Request // may be nil
+	request *wire.Request
 }
 
 // JoinGroup submits a join, and returns a function that waits for the response. An error
 // means that this daemon does not coordinate the group now, or that the context has ended.
-func (m *Manager) JoinGroup(req *kmsg.JoinGroupRequest, clientID, host string) func(context.Context) (kmsg.Response, error) {
-	return connection{Manager: m}.JoinGroup(req, clientID, host)
-}
-
 func (m connection) JoinGroup(req *kmsg.JoinGroupRequest, clientID, host string) func(context.Context) (kmsg.Response, error) {
 	if req.ProtocolType == group.ConsumerType {
 		if refuse := m.backend.admitJoin(req.Group, clientID, host); refuse != nil {
 			return refuse
 		}
 	}
-	var library group.Library
-	if m.request != nil {
-		library = group.LibraryOf(m.request.Software)
-	}
+	library := group.LibraryOf(m.request.Software)
 	return m.submit(req.Group, func(g *group.Machine, call *group.Call, now time.Time) group.Output {
 		call.Connected, call.Library = m.opened, library
 		return g.Join(call, req, clientID, host, now)

@@ -31,11 +31,7 @@ func (m shareGroups) admitShare() error {
 	return m.opts.ShareStates.Admit()
 }
 
-// ShareGroupHeartbeat implements api.ShareGroups.
-func (m shareGroups) ShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, clientID, host, software string) func(context.Context) (kmsg.Response, error) {
-	return connection{Manager: m.Manager}.ShareGroupHeartbeat(req, clientID, host, software)
-}
-
+// ShareGroupHeartbeat implements api.MemberConnection.
 func (m connection) ShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, clientID, host, software string) func(context.Context) (kmsg.Response, error) {
 	h, err := group.ParseShareHeartbeat(req, group.Client{ID: clientID, Host: host, Software: software})
 	if err == nil && req.MemberEpoch == 0 {

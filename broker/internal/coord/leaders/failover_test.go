@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/broker/internal/wire"
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
@@ -57,7 +58,7 @@ func (w *world) firstJoin(n *node, group string) member {
 	join.Version, join.Group, join.ProtocolType = 3, group, "consumer"
 	join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = int32(memberSession.Milliseconds()), 60_000
 	join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: (&kmsg.ConsumerMemberMetadata{Topics: []string{"t"}}).AppendTo(nil)}}
-	resp, err := n.groups.JoinGroup(join, "client", "/host")(w.ctx)
+	resp, err := n.groups.Over(&wire.Request{}, nil).JoinGroup(join, "client", "/host")(w.ctx)
 	w.must(err)
 	joined := resp.(*kmsg.JoinGroupResponse)
 	w.must(kerr.ErrorForCode(joined.ErrorCode))

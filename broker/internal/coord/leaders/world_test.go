@@ -230,7 +230,9 @@ func (w *world) start(id int32) {
 // readOnlyCluster serves no request that creates a topic or a producer id.
 type readOnlyCluster struct{ *cluster.State }
 
-func (readOnlyCluster) CreateTopic(context.Context, string) error { return errors.ErrUnsupported }
+func (readOnlyCluster) CreateTopic(context.Context, string) error      { return errors.ErrUnsupported }
+func (readOnlyCluster) HasTopic(context.Context, string) (bool, error) { return false, nil }
+
 func (readOnlyCluster) ProducerID(context.Context) (int64, error) { return 0, errors.ErrUnsupported }
 
 // unsyncedFS spares the time of syncs. No machine loses its power here.

@@ -244,7 +244,7 @@ func (w *world) startDaemon(index int) {
 	hosted.SetLeaders(leads)
 	state.SetOtherStore(leads.Partition)
 	server := wire.New(wire.Options{Hooks: wire.Hooks{OnConnect: func(string) { router.Connected() }}})
-	api.Register(server, fixedCluster{state}, api.Options{OffsetMetadataMaxBytes: 4096, Offsets: router, Members: groups, ConnectedMembers: groups, Describer: groups, Locators: api.Locators{Group: hosted}, Logger: log})
+	api.Register(server, fixedCluster{state}, api.Options{OffsetMetadataMaxBytes: 4096, Offsets: router, Members: groups, Describer: groups, Locators: api.Locators{Group: hosted}, Logger: log})
 	port := zookeeper.New(zookeeper.Options{BrokerID: id, Store: store, Offsets: router, Metrics: metrics, Logger: log})
 	reconciler := cluster.NewReconciler(state, cluster.Options{Store: store, Coordinator: groups, Leaders: leads, Registration: session, Pulse: pulse, Logger: log})
 
@@ -295,5 +295,7 @@ func (w *world) stopDaemon(id int) {
 // fixedCluster serves no request that creates a topic or a producer id.
 type fixedCluster struct{ *cluster.State }
 
-func (fixedCluster) CreateTopic(context.Context, string) error { return errors.ErrUnsupported }
+func (fixedCluster) CreateTopic(context.Context, string) error      { return errors.ErrUnsupported }
+func (fixedCluster) HasTopic(context.Context, string) (bool, error) { return false, nil }
+
 func (fixedCluster) ProducerID(context.Context) (int64, error) { return 0, errors.ErrUnsupported }
