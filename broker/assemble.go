@@ -101,8 +101,8 @@ func (d *Daemon) assembleShares() {
 		BrokerID: cfg.ID, Cluster: d.state, Dialer: d.Dialer(), Settings: d.groupSettings.Delivery,
 		Memory:      share.Memory{Used: &d.groupMemory, Limit: cfg.GroupMaxMemoryBytes},
 		MaxSessions: int(cfg.GroupShareMaxShareSessions), DeadLetterPrefix: cfg.DeadLetterTopicPrefix,
-		CheckSession: d.registration.CheckSession, MarkDirectory: d.dir.SetUsesShareGroups,
-		Store: d.store, Root: cfg.Root, Metrics: d.metrics, Logger: d.log, Failures: d.failures,
+		CheckSession: d.registration.CheckSession,
+		Store:        d.store, Root: cfg.Root, Metrics: d.metrics, Logger: d.log, Failures: d.failures,
 	})
 }
 
@@ -144,7 +144,7 @@ func (d *Daemon) assembleCoordinator() {
 	})
 	d.transactions = txncoord.New(txncoord.Options{
 		BrokerID: cfg.ID, Dialer: d.Dialer(), Host: d.host, Shards: d.coordinator, Cluster: d.state, Memory: transactions.Memory,
-		ProducerID: d.producerIDs.ProducerID, MarkDirectory: d.dir.SetUsesTransactions, VerifyCluster: d.registration.VerifyCluster,
+		ProducerID: d.producerIDs.ProducerID, VerifyCluster: d.registration.VerifyCluster,
 		Store: d.store, Root: cfg.Root, Metrics: d.metrics, Logger: d.log, Failures: d.failures,
 	})
 	d.coordinator.SetRouter(d.offsets)

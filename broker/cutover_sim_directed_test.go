@@ -23,6 +23,7 @@ import (
 	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/inspect/doctor"
 	"github.com/muster-io/muster/internal/inspect/survey"
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/oldzk/spout"
 	"github.com/muster-io/muster/internal/testkit/mutate"
 	"github.com/muster-io/muster/offsets"
@@ -431,23 +432,27 @@ var cutoverCases = map[string]func(*estate, *app){
 		a.wantMarks("migrated offsets", isBase64)
 	},
 	"plain marks are replaced after an upgrade": func(e *estate, a *app) {
-		e.addDaemonWithPlainMarks()
 		migrated, running := e.newApp("migrated", false), e.newApp("running", false)
-		migrated.stop()
-		running.deploy(cutover.Muster)
-		running.migrate(migrate.Migrate, nil)
+		for _, b := range []*app{migrated, running} {
+			b.stop()
+			b.request(cutover.ActionTake)
+			b.migrate(migrate.Migrate, nil)
+		}
 		a.request(cutover.ActionTake)
-		migrated.request(cutover.ActionTake)
-		migrated.migrate(migrate.Migrate, nil)
-		time.Sleep(2 * time.Minute)
+		time.Sleep(time.Minute)
+		e.plantPlainMarks(a, migrated, running)
 		a.wantMarks("copies", func(m string) bool { return strings.HasPrefix(m, "muster-copy:") })
 		for _, b := range []*app{migrated, running} {
 			b.wantMarks("migrated offsets", func(m string) bool { return strings.HasPrefix(m, "muster:") })
 		}
-		e.wantFinish(false, "each of the groups migrated, shop has offsets in Kafka on which Kafka Streams up to 3.1 fails")
 		copies, offsets := a.lastingOffsets(), migrated.lastingOffsets()
+		refusal := e.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.UnknownServerError, Count: -1})
+		e.restartAll()
+		time.Sleep(2 * time.Minute)
+		e.wantFinish(false, "each of the groups migrated, running, shop has offsets in Kafka on which Kafka Streams up to 3.1 fails")
 
-		e.must(daemons.Forget(e.ctx, e.store, "", 3))
+		refusal.Remove()
+		running.deploy(cutover.Muster)
 		time.Sleep(2 * time.Minute)
 		for _, b := range []*app{a, migrated, running} {
 			b.wantMarks("offsets after the upgrade", isBase64)
@@ -466,13 +471,15 @@ var cutoverCases = map[string]func(*estate, *app){
 		e.finishByNext()
 	},
 	"a commit overtakes the replacement of its mark": func(e *estate, a *app) {
-		e.addDaemonWithPlainMarks()
 		a.request(cutover.ActionTake)
 		a.migrate(migrate.Migrate, nil)
 		time.Sleep(time.Minute)
+		e.plantPlainMarks(a)
 		offset := a.lastingOffsets()[estateLogs[0]]
-		e.must(daemons.Forget(e.ctx, e.store, "", 3))
-		time.Sleep(2 * time.Second)
+		refusal := e.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.UnknownServerError, Count: -1})
+		e.restartAll()
+		e.must(cutover.AwaitCopies(e.ctx, e.store, "", a.group))
+		refusal.Remove()
 		// The copier asks for the logs' bounds after it has read the marks, and before it writes.
 		e.kafka.ControlKey(int16(kmsg.ListOffsets), func(kmsg.Request) (kmsg.Response, error, bool) {
 			e.kafka.DropControl()
@@ -579,13 +586,25 @@ func (a *app) commitAtKafka(offset int64) {
 	a.e.must(err)
 }
 
-// addDaemonWithPlainMarks makes the cluster one in a rolling upgrade. Daemon 3 is down, and its release
-// knows only the marks that are not Base64.
-func (e *estate) addDaemonWithPlainMarks() {
-	enrollment := registry.Put(daemons.Prefix("")+"3", []byte(`{"version":1,"knows_copies":true}`), 0)
-	_, err := e.store.Txn(e.ctx, registry.Txn{Then: []registry.Op{enrollment}})
-	e.must(err)
-	e.restartAll()
+// plantPlainMarks stops the daemons, and gives the offsets of groups in Kafka the marks that Muster 0.5 has written.
+func (e *estate) plantPlainMarks(apps ...*app) {
+	e.killAll()
+	time.Sleep(2 * time.Minute) // the holds end
+	versions := kversion.Stable()
+	versions.SetMaxKeyVersion(int16(kmsg.OffsetCommit), 4) // later ones have no retention
+	kafka := e.oldClient(kafkaAddress, versions)
+	defer kafka.Close()
+	for _, a := range apps {
+		commits := e.kafka.GroupInfo(a.group).Commits
+		for _, p := range estateLogs {
+			c := commits[p.Topic][p.Number]
+			plain, _, _ := private.CutEpoch(c.Metadata)
+			req := kafkaCommit(a.group, "", -1, p, c.Offset)
+			req.RetentionTimeMillis, req.Topics[0].Partitions[0].Metadata = 1<<50, &plain
+			_, err := kafka.Request(e.ctx, req)
+			e.must(err)
+		}
+	}
 }
 
 // isBase64 reports whether Kafka Streams up to 3.1 can decode the metadata of an offset.
@@ -654,7 +673,6 @@ var cutoverMutants = []struct{ Name, File, Guard, Replacement, Test string }{
 	{"the way back skips", "internal/copier/facts.go", "r.log.dropped(r.here) && r.log.has(r.there())", "false", "TestCutoverCases"},
 	{"no write-back", "internal/cutovercoord/writeback.go", "err == nil && len(list) > 0", "err == nil && len(list) < 0", "TestCutoverCases"},
 	{"any blocker is trusted", "internal/cutovercoord/decide.go", "case f.foreign && f.request", "case f.foreign && !f.known && f.request", "TestCutoverCases"},
-	{"marks do not wait for an upgrade", "internal/upstream/holds/marks.go", "if len(earlier.Encoded) > 0 {", "if len(earlier.Encoded) < 0 {", "TestCutoverCases"},
 	{"a new mark overwrites a commit", "internal/upstream/holds/batch.go", "inBatch || !m.offsets[o.Partition].marked", "inBatch", "TestCutoverCases"},
 	{"a hold ends with ordinary commits", "internal/copier/pass.go", "	observed := f.observe()\n",
 		"for i := range f.Offsets { if f.wasHeld() && !f.Held { f.Offsets[i].Lasting = false; _ = t.opts.Holds.CommitDirectly(ctx, f.name, f.Offsets[i:i+1]) } }\nobserved := f.observe()\n",

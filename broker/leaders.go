@@ -14,7 +14,7 @@ func (d *Daemon) assembleLeaders() {
 	d.leaders = leaders.New(leaders.Options{
 		BrokerID: cfg.ID, Topic: d.host.Topic(), SessionTimeout: cfg.SessionTimeout, CommitTimeout: cfg.OffsetsCommitTimeout,
 		Store: d.store, Root: cfg.Root, Session: d.registration, Coordinator: d.host, Dial: d.Dialer().DialContext,
-		Died: d.replaceEtcdLeader, Unfit: d.cutFromKafka(), MarkDirectory: d.dir.SetUsesEtcd, Import: d.logs.Import,
+		Died: d.replaceEtcdLeader, Unfit: d.cutFromKafka(), Import: d.logs.Import,
 		Piggyback: etcdlog.Piggyback(d.offsets.Piggyback).And(d.zk.piggyback), Metrics: d.metrics, Logger: d.log, Failures: d.failures,
 	})
 	d.host.SetLeaders(d.leaders)
@@ -35,9 +35,8 @@ func (d *Daemon) prefersEtcd() bool {
 	if d.kafka != nil {
 		return true
 	}
-	able, tooOld := d.leaders.Daemons()
 	if d.server != nil {
-		return tooOld == 0 && d.server.Members() >= 3
+		return d.server.Members() >= 3
 	}
-	return tooOld == 0 && able >= 2
+	return d.leaders.Daemons() >= 2
 }

@@ -5,8 +5,6 @@ package broker
 import (
 	"context"
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -44,7 +42,6 @@ func TestTransactionsDirected(t *testing.T) {
 		{"batch overtakes", 3, 1, (*sim).batchOvertakes},
 		{"copy does not overtake", 1, 2, (*sim).copyDoesNotOvertake},
 		{"input deleted", 1, 2, (*sim).inputDeleted},
-		{"directories marked", 3, 1, (*sim).directoriesMarked},
 		{"young topic", 3, 1, (*sim).youngTopic},
 		{"crossed verifications", 3, 2, (*sim).crossedVerifications},
 		{"frozen daemon", 3, 2, (*sim).frozenDaemon},
@@ -314,23 +311,6 @@ func (s *sim) inputDeleted(p *simProducer) {
 	s.createTopic("in", simJobs)
 	_, err := s.fetchOffset(s.groups[0], 0, true, (*simCall).once)
 	s.must(err)
-}
-
-// A daemon shuts out older versions with its first transactional id, batch or marker.
-func (s *sim) directoriesMarked(p *simProducer) {
-	expectMarked := func(nodes int) {
-		s.t.Helper()
-		for n, node := range s.nodes {
-			text, err := os.ReadFile(filepath.Join(node.dir, "muster.json"))
-			s.must(err)
-			s.expect(strings.Contains(string(text), `"version":3`), n < nodes)
-		}
-	}
-	expectMarked(1)
-	s.must(p.add(1, 2).do(), p.produce(1).do())
-	expectMarked(2)
-	s.must(p.finish(false))
-	expectMarked(3)
 }
 
 // A new coordinator has not heard of a topic. Only a sound registry can say that it is gone.

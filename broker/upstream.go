@@ -65,8 +65,8 @@ func (d *Daemon) assembleHolds() {
 		CopyLast: func(ctx context.Context, group string) error {
 			return cutover.AwaitCopies(ctx, d.store, d.cfg.Root, group)
 		},
-		Misreaders: func(ctx context.Context) (daemons.Misreaders, error) {
-			return daemons.FindMisreaders(ctx, d.store, d.cfg.Root)
+		AllReadTopicMarks: func(ctx context.Context) (bool, error) {
+			return daemons.AllReadTopicMarks(ctx, d.store, d.cfg.Root)
 		},
 	})
 }

@@ -1,7 +1,6 @@
 package conformance
 
 import (
-	"encoding/json"
 	"fmt"
 	"maps"
 	"os"
@@ -13,9 +12,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 )
-
-// firstReleaseCommit is release 0.1, which keeps __consumer_offsets on disk only.
-const firstReleaseCommit = "214069f65ae58dd69ef5c32517e8493fc92b8d02"
 
 // releasedBinary builds a commit from the repository's history.
 func releasedBinary(t *testing.T, commit string) string {
@@ -38,26 +34,20 @@ func offsetsPartitionsFlag() string {
 	return fmt.Sprint("--offsets-topic-num-partitions=", shortOrFull(12, 50))
 }
 
-// A cluster of the first release is upgraded under load, moves __consumer_offsets to etcd and
-// back, and is downgraded. A daemon is killed in each move.
-func TestUpgradeToEtcdAndBack(t *testing.T) {
-	soakOnly(t, "it builds an earlier release")
+// A cluster moves __consumer_offsets from disk to etcd and back, under load. A daemon is killed in each move.
+func TestCoordinatorsMoveToEtcdAndBack(t *testing.T) {
+	soakOnly(t, besideTheGate)
 	t.Parallel()
 	need(t, "etcdctl", "kcat")
 	c := newThree(newSandbox(t), offsetsPartitionsFlag())
-	old, current := releasedBinary(t, firstReleaseCommit), c.muster
-	c.use(old)
 	c.startAll()
+	c.tool("topics", "create", consumerOffsets, "--partitions", fmt.Sprint(shortOrFull(12, 50)), "--config", "muster.store=disk", "--config", "cleanup.policy=compact")
 	w := newCrowd(c)
-	// For a dual group, this version tells observers the larger of both stores, and the release tells the topic's
-	// offset. After a commit that has reached only the registry, the downgrade would seem to lose it.
-	w.topicOnly.Store(true)
-	w.addGroups(byKadm, 12, 0) // the released version has no classic groups
+	w.addGroups(byKadm, 12, 0)
 	w.addGroups("topic", 1, 1)
 	w.addGroups("dual", 1, 0)
-	c.muster = current
 	w.commitIdleGroups()
-	w.awaitCommits("on the released version", crowdPartitions)
+	w.awaitCommits("on disk", crowdPartitions)
 	idle := w.idleRecords()
 	check := func(when string) {
 		t.Helper()
@@ -66,32 +56,14 @@ func TestUpgradeToEtcdAndBack(t *testing.T) {
 			t.Fatalf("%s the %d records of idle groups differ from the %d before, in offset, time or value", when, len(got), len(idle))
 		}
 	}
-	roll := func(n *cluster, binary string) {
-		n.terminate()
-		n.muster = binary
-		c.restart(n)
-	}
-
-	for _, n := range c.nodes {
-		p := c.start("alter", nil, nil, current, "topics", "alter", consumerOffsets, "--config", "muster.store=etcd", "--etcd-endpoints", c.etcd)
-		<-p.Done
-		if says := tail(p.stderr); p.Cmd.ProcessState.Success() || len(lacks(says, fmt.Sprintf(`\[%d[ 0-9]*\] are too old`, n.id))) > 0 {
-			t.Fatalf("the setting before the upgrade of daemon %d: %s: %s", n.id, p.State(), says)
-		}
-		roll(n, current)
-	}
-	check("after the upgrade")
 	if slices.ContainsFunc(c.offsetsStates(), func(s offsetsState) bool { return s.in("etcd") }) {
 		t.Fatal("a partition has moved to etcd unasked")
 	}
 
 	w.moveWithKill("etcd", c.nodes[0])
 	check("after the move to etcd")
-	away := *c.nodes[1]
-	away.terminate()
+	c.nodes[1].terminate()
 	check("without a daemon")
-	away.muster = old
-	away.refuses("the released version on a directory in etcd", away.serverArgs(c.flags...), "version 2")
 	c.restart(c.nodes[1])
 
 	w.moveWithKill("disk", c.nodes[2])
@@ -99,15 +71,6 @@ func TestUpgradeToEtcdAndBack(t *testing.T) {
 	if left := c.readPrefix("/coordination/"); len(left) > 0 {
 		t.Errorf("%d keys are left in etcd, such as %s", len(left), slices.Min(slices.Collect(maps.Keys(left))))
 	}
-	for _, n := range c.nodes {
-		until(t, patience, "the data directory has version 1 again", func() bool {
-			var identity struct{ Version int }
-			data, err := os.ReadFile(filepath.Join(n.data, "muster.json"))
-			return err == nil && json.Unmarshal(data, &identity) == nil && identity.Version == 1
-		})
-		roll(n, old)
-	}
-	check("after the downgrade")
 	w.judge()
 }
 
@@ -143,6 +106,34 @@ func TestUpgradeWithMembersOfBothVersions(t *testing.T) {
 	}
 	w.awaitCommits("without the older members", crowdPartitions)
 	w.judge()
+}
+
+// beforeOldestNeighbourCommit is release 0.8.
+const beforeOldestNeighbourCommit = "7e621465ce65a5556cdcccefb730050d6cf42f7b"
+
+// A daemon does not start beside one of Muster 0.8. After a full stop the cluster opens, although the old daemons were killed.
+func TestUpgradeFromAnOlderReleaseNeedsAFullStop(t *testing.T) {
+	soakOnly(t, "it builds an earlier release")
+	t.Parallel()
+	c := newThree(newSandbox(t), offsetsPartitionsFlag())
+	current := c.muster
+	c.use(releasedBinary(t, beforeOldestNeighbourCommit))
+	c.startAll()
+	c.tool("topics", "create", "orders", "--partitions", "3")
+	first := c.nodes[0]
+	first.terminate()
+	first.muster = current
+	refused := c.start("refused", nil, nil, first.serverArgs(c.flags...)...)
+	refused.exits(1, patience)
+	if says := tail(refused.stderr); !strings.Contains(says, "runs Muster 0.8.0") {
+		t.Errorf("the daemon says: %s", says)
+	}
+	for _, n := range c.nodes[1:] {
+		n.daemon.Kill()
+	}
+	c.use(current)
+	c.startAll()
+	c.tool("topics", "describe", "orders")
 }
 
 // A daemon lets a profile write only the keys that its own release knows, and refuses a whole transaction

@@ -98,11 +98,7 @@ func (w *crowd) checkAnswers(n *cluster) {
 		groups[g.name], least[g.name] = g, g.acknowledged
 	}
 	w.mu.Unlock()
-	fetch := fetchGroups
-	if w.topicOnly.Load() {
-		fetch = fetchFromTopic
-	}
-	answers, err := fetch(w.ctx, n, slices.Collect(maps.Keys(groups)))
+	answers, err := fetchGroups(w.ctx, n, slices.Collect(maps.Keys(groups)))
 	if err != nil {
 		return
 	}

@@ -41,8 +41,6 @@ type crowd struct {
 	halt    func() // ends the producers and the members in this process
 	work    sync.WaitGroup
 	begun   [crowdPartitions]atomic.Int64 // records that the producer has begun to send
-	// topicOnly makes the judge ask for the offsets in the topic alone. Set it before the first group is added.
-	topicOnly atomic.Bool
 
 	mu     sync.Mutex // guards the groups and their members
 	groups []*crowdGroup

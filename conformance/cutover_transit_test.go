@@ -191,15 +191,12 @@ func TestTransitWithoutAMigration(t *testing.T) {
 	e.awaitOutput("cutover finish", `Kafka 4 would refuse.*muster cutover accept .*--finding old-client --client billing@`)
 }
 
-// firstCutoverCommit is the first release with --zookeeper-from.
-const firstCutoverCommit = "0b359920391efdc6f166ec9862ba68b6b46fbb10"
-
-// A cut-over that an earlier release has begun goes on after a rolling upgrade.
+// A cut-over that the newest release has begun goes on after a rolling upgrade.
 func TestTransitAfterAnUpgrade(t *testing.T) {
 	soakOnly(t, "builds an earlier release")
 	t.Parallel()
 	r := newRollout(t)
-	r.daemons.use(releasedBinary(t, firstCutoverCommit))
+	r.daemons.use(releasedBinary(t, newestReleaseCommit))
 	billing, taken, migrated := r.runAtZooKeeper("billing"), r.runAtZooKeeper("taken"), r.runAtZooKeeper("migrated")
 	taken.stopWithBacklog()
 	migrated.stopWithBacklog()
@@ -210,15 +207,12 @@ func TestTransitAfterAnUpgrade(t *testing.T) {
 		billing.startOld(r.zookeeper)
 		billing.awaitStarted()
 		r.daemons.use(r.muster)
-		for i, n := range r.daemons.nodes {
-			if i > 0 {
-				r.awaitOutput("cutover status", `^taken: not-copied: .*3 has an earlier release`)
-			}
+		for _, n := range r.daemons.nodes {
 			n.terminate()
 			r.daemons.restart(n)
 		}
 	}, "finish the roll to Muster")
-	r.awaitOutput("cutover verify", `^taken +- +zookeeper +muster +unknown`, `^billing .* zookeeper +muster +intact`)
+	r.awaitOutput("cutover verify", `^taken .* zookeeper +muster +intact`, `^billing .* zookeeper +muster +intact`)
 	r.awaitEncodedMarks()
 	billing.stopWithBacklog()
 	taken.startJava(r.behind.direct)
@@ -241,39 +235,6 @@ func (r *rollout) awaitEncodedMarks() {
 			return err == nil && strings.HasPrefix(string(decoded), mark)
 		})
 	}
-}
-
-const plainMarksCommit = "ba9f04ac33265d52c04c96ba479fc6ddc1338be3"
-
-// The copies and marks of an earlier release count after a rolling upgrade. Its daemons never meet the new marks.
-func TestTransitReplacesPlainMarks(t *testing.T) {
-	soakOnly(t, "builds an earlier release")
-	t.Parallel()
-	r := newRollout(t)
-	r.daemons.use(releasedBinary(t, plainMarksCommit))
-	taken, migrated := r.runAtZooKeeper("taken"), r.runAtZooKeeper("migrated")
-	taken.stopWithBacklog()
-	migrated.stopWithBacklog()
-	r.daemons.startAll()
-	r.daemons.tool("cutover", "take", "taken", "migrated")
-	r.daemons.tool("offsets", "migrate", "migrated")
-	r.daemons.use(r.muster)
-	for _, n := range r.daemons.nodes {
-		// The command verify makes the copier compare all groups with Kafka.
-		r.awaitOutput("cutover verify", `^taken .* zookeeper +muster +intact`)
-		if copied, lasting := r.markOf("taken"), r.markOf("migrated"); !strings.HasPrefix(copied, "muster-copy:") || !strings.HasPrefix(lasting, "muster:") {
-			t.Fatalf("the marks are %q and %q while a daemon of the earlier release runs", copied, lasting)
-		}
-		n.terminate()
-		r.daemons.restart(n)
-	}
-	r.awaitEncodedMarks()
-	for _, d := range []*deployment{taken, migrated} {
-		d.startJava(r.behind.direct)
-		d.wantExact("at Kafka, after the upgrade")
-		d.stopAll()
-	}
-	r.tool("cutover", "verify")
 }
 
 // The topic tool of 0.8.2 drops a topic's id, and the next controller gives it another.

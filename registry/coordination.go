@@ -1,10 +1,8 @@
 package registry
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 )
@@ -16,15 +14,6 @@ const (
 	StoreDisk    = "disk" // in a log on the disk of the partition's leader
 	StoreEtcd    = "etcd" // as keys below Root.Coordination, so that any daemon can lead
 )
-
-// FormatEtcdStore is the lowest BrokerRecord.Format of a daemon that supports StoreEtcd.
-const FormatEtcdStore = 2
-
-// FormatTransactions is the lowest BrokerRecord.Format of a daemon that supports transactions.
-const FormatTransactions = 3
-
-// FormatShareGroups is the lowest BrokerRecord.Format of a daemon that supports share groups.
-const FormatShareGroups = 4
 
 // Coordination is the prefix of the records that coordinators store in etcd.
 func (r Root) Coordination() string { return r.Key("/coordination/") }
@@ -62,27 +51,13 @@ func (s PartitionState) EncodeOver(old []byte) ([]byte, error) {
 	return slices.Concat(value[:len(value)-1], []byte(","), unknown[1:]), nil
 }
 
-// OldBrokers returns the ids of the brokers that do not support StoreEtcd, in order.
-func OldBrokers(brokers map[int32]BrokerRecord) []int32 {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(brokers)), func(id int32) bool { return brokers[id].Format >= FormatEtcdStore })
-}
-
-// checkStore refuses a change of SettingStore that the topic or the live daemons do not support.
-func checkStore(ctx context.Context, st Store, root Root, topic string, before, after map[string]string) error {
+// checkStore refuses SettingStore for a topic that does not support it.
+func checkStore(topic string, before, after map[string]string) error {
 	store, set := after[SettingStore]
-	switch {
-	case !set || store == before[SettingStore]:
-		return nil
-	case topic != OffsetsTopic:
-		return fmt.Errorf("%w %q: only %s has it; the records of other topics are on the disk of their leader", ErrTopicConfig, SettingStore, OffsetsTopic)
-	case !storeIsEtcd(after):
+	if !set || store == before[SettingStore] || topic == OffsetsTopic {
 		return nil
 	}
-	brokers, _, err := LiveBrokers(ctx, st, root)
-	if old := OldBrokers(brokers); len(old) > 0 {
-		return fmt.Errorf("%w %s=%s: the daemons with the ids %v are too old for it: upgrade them first", ErrTopicConfig, SettingStore, StoreEtcd, old)
-	}
-	return err
+	return fmt.Errorf("%w %q: only %s has it; the records of other topics are on the disk of their leader", ErrTopicConfig, SettingStore, OffsetsTopic)
 }
 
 func storeIsEtcd(config map[string]string) bool {
@@ -90,8 +65,8 @@ func storeIsEtcd(config map[string]string) bool {
 }
 
 // vacantStates returns the puts of the initial states of a topic's first n partitions, for a
-// topic whose records are stored in etcd. The states have no leader, so that they never name a
-// daemon that is too old to support StoreEtcd.
+// topic whose records are stored in etcd. The states have no leader, because the daemons
+// take those partitions by themselves.
 func vacantStates(root Root, topic string, n int) ([]Op, error) {
 	state, err := Encode(PartitionState{Version: 1, Leader: -1, ISR: []int32{}, Store: StoreEtcd})
 	ops := make([]Op, n)

@@ -102,7 +102,7 @@ func CreateTopic(ctx context.Context, st Store, root Root, spec TopicSpec, broke
 	}
 	rec, err := newTopic(spec, brokers)
 	if err == nil && !spec.NoLog {
-		err = checkStore(ctx, st, root, spec.Name, nil, spec.Config)
+		err = checkStore(spec.Name, nil, spec.Config)
 	}
 	if err == nil {
 		err = createTopic(ctx, st, root, spec, rec)
@@ -120,7 +120,7 @@ func ValidateTopic(ctx context.Context, st Store, root Root, spec TopicSpec, bro
 	}
 	rec, err := newTopic(spec, brokers)
 	if err == nil && !spec.NoLog {
-		err = checkStore(ctx, st, root, spec.Name, nil, spec.Config)
+		err = checkStore(spec.Name, nil, spec.Config)
 	}
 	if err == nil {
 		_, err = createRecord(ctx, st, root, spec, nil)

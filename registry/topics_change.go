@@ -266,7 +266,7 @@ func ChangeTopicConfig(ctx context.Context, st Store, root Root, topic string, v
 		if err := checkCopies(rec.Config, config); err != nil {
 			return fail(err)
 		}
-		if err := checkStore(ctx, st, root, topic, rec.Config, config); err != nil {
+		if err := checkStore(topic, rec.Config, config); err != nil {
 			return fail(err)
 		}
 		if validateOnly {

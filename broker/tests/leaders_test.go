@@ -9,7 +9,6 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
-	"github.com/muster-io/muster/registry"
 )
 
 // startMembers starts daemons whose embedded etcds form one cluster, and returns the first.
@@ -45,14 +44,6 @@ func TestDefaultStoreOfTheOffsetsTopic(t *testing.T) {
 		{"external, two daemons", true, func(t *testing.T) *broker.Daemon {
 			c := startThree(t)
 			c.stop(3)
-			return c.live[1]
-		}},
-		{"external, one daemon is too old", false, func(t *testing.T) *broker.Daemon {
-			c := startThree(t)
-			_, err := c.st.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Put("/brokers/ids/4", []byte(`{"version":1,"host":"127.0.0.1","port":1}`), 0)}})
-			must(t, err)
-			c.cfg[4] = broker.Config{Listen: "127.0.0.1:1"}
-			c.sees(1, 1, 2, 3, 4)
 			return c.live[1]
 		}},
 	} {

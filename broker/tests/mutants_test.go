@@ -29,7 +29,6 @@ func TestTransactionMutantsAreCaught(t *testing.T) {
 		pending, shard         = groups + "transactions.go", groups + "shard.go"
 	)
 	catchMutants(t, []mutate.Case{
-		{"init beside an old daemon", driver, "b.Format < registry.FormatTransactions", "false", "TestTransactionsWaitForAnUpgrade.*"},
 		{"offsets expire", shard, "case t.pending.Has(name):", "case false:", "TestOffsetsDoNotExpireInATransaction"},
 		{"registry hides a pending offset", router + "fallback.go", "f.Offset = req.List[i].Offset", "", "TestTransactionsInEveryPhase"},
 		{"registry gets a pending offset", router + "dual.go", "req.Transaction != nil || ", "", "TestTransactionsInEveryPhase"},

@@ -8,8 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"os"
-	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -73,24 +71,6 @@ func TestShareStateTopicMayBeAnOrdinaryOne(t *testing.T) {
 		ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: registry.ShareStateTopic, ConfigNames: []string{"cleanup.policy"}}}}, nil)
 	if policy := *described.(*kmsg.DescribeConfigsResponse).Resources[0].Configs[0].Value; policy != "compact" {
 		t.Errorf("the internal topic has the policy %s", policy)
-	}
-}
-
-func TestShareStateWaitsForAnUpgradeAndMarksTheDirectory(t *testing.T) {
-	t.Parallel()
-	cfg := config(t)
-	onePromptCoordinator(&cfg)
-	d, st, s := coordinating(t, cfg, nil)
-	put(t, st, "/brokers/ids/4", `{"version":1,"host":"127.0.0.1","port":1,"format":3}`)
-	id := create(t, st, "t", 1, 1).ID()
-	shown(t, d, "t")
-	s.until(initializeShares("g", id, 1), kerr.CoordinatorNotAvailable)
-	_, err := st.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Delete("/brokers/ids/4")}})
-	must(t, err)
-	s.until(initializeShares("g", id, 1), nil)
-	s.transactional("tx") // must not lower the version
-	if text, err := os.ReadFile(filepath.Join(cfg.DataDir, "muster.json")); !strings.Contains(string(text), `"version":4`) {
-		t.Errorf("want version 4 in %s (%v)", text, err)
 	}
 }
 

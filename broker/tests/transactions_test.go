@@ -187,32 +187,6 @@ func TestOldConsumerTakesOverAfterTheTransaction(t *testing.T) {
 	g.awaitKeys("0@9 1@0 ids/back")
 }
 
-func TestTransactionsWaitForAnUpgradeAndMarkTheDirectory(t *testing.T) {
-	t.Parallel()
-	c := startThree(t, onePromptCoordinator)
-	c.createOffsetsTopic(1, registry.StoreEtcd)
-	id := coordinated(t, c.live[1], "g")
-	settled(t, c.live[id], "g")
-	wantVersion := func(want int) {
-		t.Helper()
-		if text, err := os.ReadFile(filepath.Join(c.cfg[id].DataDir, "muster.json")); !strings.Contains(string(text), fmt.Sprintf(`"version":%d`, want)) {
-			t.Errorf("want version %d in %s (%v)", want, text, err)
-		}
-	}
-	put(t, c.st, "/brokers/ids/4", `{"version":1,"host":"127.0.0.1","port":1}`)
-	c.cfg[4] = broker.Config{Listen: "127.0.0.1:1"}
-	c.sees(id, 1, 2, 3, 4)
-	s := dial(t, c.live[id])
-	s.until(initRequest("tx"), kerr.CoordinatorNotAvailable)
-	wantVersion(2)
-	_, err := c.st.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Delete("/brokers/ids/4")}})
-	must(t, err)
-	s.transactional("tx")
-	c.stop(id)
-	c.start(id)
-	wantVersion(3)
-}
-
 func TestTransactionMovesToEtcdButIsNotRestored(t *testing.T) {
 	t.Parallel()
 	cfg := config(t)

@@ -18,7 +18,7 @@
 //	upstream_test.go       the settings for daemons in front of Kafka
 //	page_test.go        the guides to deployment, containers and upgrades
 //	recovery_test.go    the guide to recovery, and the owners around one; repairs_test.go: its repairs in a row, under load
-//	secure_test.go      the secured examples; secure_page_test.go: the released guides
+//	secure_test.go      the secured examples; secure_page_test.go: a reader of the guides to security
 //	cluster_test.go     the life of a cluster from cluster init; securing an open one
 //	closed_test.go      what opens a daemon, and what does not; ways_in_test.go: what a stranger gets at each port
 //	traffic_test.go     applications that run while a cluster changes

@@ -34,7 +34,6 @@ const (
 	recoveryPage   = "docs/troubleshoot.md"
 	securePage     = "docs/secure.md"
 	runningPage    = "docs/secure-running.md"
-	releasedPage   = "deploy/tests/testdata/released/guides.txt"
 	stepsFile      = "deploy/tests/testdata/steps.txt"
 	// localCluster is the chapter of stepsFile that starts three daemons and a consumer.
 	localCluster = "a cluster to lose"

@@ -78,7 +78,7 @@ func TestEachReasonIsLoggedOnceAMinute(t *testing.T) {
 		a := &Agent{ledger: newLedger(nil), log: slog.New(slog.NewTextHandler(&log, nil))}
 		for second := range 90 {
 			a.Fail(fmt.Errorf("read from port %d", second))
-			a.Fail(errOldDaemon)
+			a.Fail(errNoAgents)
 			time.Sleep(time.Second)
 		}
 		if ports, old := strings.Count(log.String(), "port"), strings.Count(log.String(), "upgrade it"); ports != 2 || old != 2 {
@@ -98,7 +98,7 @@ func TestWatchedIsTrueWhenItIsSaid(t *testing.T) {
 		if err == nil {
 			t.Fatal("it watches beside an old daemon")
 		}
-		return strings.Contains(err.Error(), "daemon 1: "+errOldDaemon.Error())
+		return strings.Contains(err.Error(), "daemon 1: "+errNoAgents.Error())
 	})
 	c.awaitWatched(s, "unknown")
 

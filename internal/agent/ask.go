@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -69,9 +68,7 @@ func List(ctx context.Context, st registry.Store, root registry.Root, d client.D
 	}
 	list, state, connected := []Listing{}, Disconnected, map[string]bool{}
 	for _, id := range slices.Sorted(maps.Keys(failures)) {
-		if !errors.Is(failures[id], errOldDaemon) { // which has no agents
-			state, gaps = Unknown, append(gaps, fmt.Errorf("ask daemon %d for its agents: %w", id, failures[id]))
-		}
+		state, gaps = Unknown, append(gaps, fmt.Errorf("ask daemon %d for its agents: %w", id, failures[id]))
 	}
 	for _, id := range slices.Sorted(maps.Keys(answers)) {
 		for _, c := range answers[id] {
@@ -168,7 +165,7 @@ func askDaemon(ctx context.Context, d client.Dialer, address, group string, answ
 	case client.IsDenied(tags):
 		return client.ErrNoOverview
 	case !answered:
-		return errOldDaemon
+		return errNoAgents
 	}
 	return json.Unmarshal(value, answer)
 }

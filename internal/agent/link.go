@@ -31,8 +31,8 @@ const (
 )
 
 var (
-	errOldDaemon = errors.New("its release knows no agents; upgrade it")
-	errSilent    = errors.New("it does not answer in time")
+	errNoAgents = errors.New("its answer has nothing about agents")
+	errSilent   = errors.New("it does not answer in time")
 )
 
 // A link is the driver that keeps an agent connected to one daemon.
@@ -224,7 +224,7 @@ func (l *link) exchange(ctx context.Context, conn *client.TaggedConn, b batch) (
 	}
 	value, answered := client.Field(tags, private.TagAgent)
 	if !answered {
-		return res, errOldDaemon
+		return res, errNoAgents
 	}
 	if err := json.Unmarshal(value, &res); err != nil {
 		return res, fmt.Errorf("read the answer: %w", err)

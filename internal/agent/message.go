@@ -68,16 +68,13 @@ const (
 	codeRight refusalCode = "right" // the agent may not report the deaths of that group
 )
 
-// proofText is the reason for codeProof. Release 0.8 knows that refusal only by this text, so it must not change.
-const proofText = "no such registration under that lease with that secret"
-
 // refuse notes why an item of Watch is refused.
 func (r *response) refuse(i int, reason error) {
 	if r.Refused == nil {
 		r.Refused, r.Codes = map[int]string{}, map[int]refusalCode{}
 	}
 	if errors.Is(reason, deathwatch.ErrProof) {
-		r.Refused[i], r.Codes[i] = proofText, codeProof
+		r.Refused[i], r.Codes[i] = reason.Error(), codeProof
 	} else {
 		r.Refused[i], r.Codes[i] = reason.Error(), codeRight
 	}
@@ -89,7 +86,7 @@ func (r *response) refusalOf(i int) error {
 	switch code := r.Codes[i]; {
 	case !refused:
 		return nil
-	case code == codeProof, code == "" && reason == proofText:
+	case code == codeProof:
 		return deathwatch.ErrProof
 	}
 	return errors.New(reason)

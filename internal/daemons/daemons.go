@@ -34,13 +34,12 @@ type Enrollment struct {
 	Port    int32  `json:"port"`
 	// ListenerHosts are the hosts other than Host that its listeners advertise, sorted.
 	ListenerHosts []string `json:"listener_hosts,omitempty"`
-	// KnowsCopies means that the daemon can tell a copy of an offset from a commit; see package copier.
-	KnowsCopies bool `json:"knows_copies,omitempty"`
-	// KnowsEncodedMarks means that the daemon can read the marks of private.EncodeMark.
+	// Daemons of Muster 0.9 need these three. Without them they copy no offsets to Kafka, write plain marks,
+	// and put no epochs into marks. No release before 0.9 has the last one.
+	KnowsCopies       bool `json:"knows_copies,omitempty"`
 	KnowsEncodedMarks bool `json:"knows_encoded_marks,omitempty"`
-	// KnowsEpochMarks means that the daemon can read the marks of private.EpochMark that name no topic.
-	KnowsEpochMarks bool `json:"knows_epoch_marks,omitempty"`
-	// KnowsTopicMarks means that it can also read those that name one.
+	KnowsEpochMarks   bool `json:"knows_epoch_marks,omitempty"`
+	// KnowsTopicMarks means that the daemon can read the marks of private.EpochMark that name a topic.
 	KnowsTopicMarks bool `json:"knows_topic_marks,omitempty"`
 	// ConfirmsAccess means that the daemon has a Confirmation while it serves by the users and ACLs.
 	ConfirmsAccess bool `json:"confirms_access,omitempty"`
@@ -69,6 +68,18 @@ func Enroll(ctx context.Context, st registry.Store, root registry.Root, id int32
 		return fmt.Errorf("enroll broker %d: %w", id, err)
 	}
 	return nil
+}
+
+// ReadEnrollment returns a daemon's enrollment. It is zero if the daemon has none that this user can read.
+func ReadEnrollment(ctx context.Context, st registry.Store, root registry.Root, id int32) (e Enrollment, _ error) {
+	kv, _, err := registry.GetKey(ctx, st, key(root, id))
+	if err != nil && !errors.Is(err, registry.ErrPermission) {
+		return e, fmt.Errorf("read the enrollment of daemon %d: %w", id, err)
+	}
+	if kv != nil {
+		_ = json.Unmarshal(kv.Value, &e) // an unreadable one tells nothing
+	}
+	return e, nil
 }
 
 func otherHosts(listeners *registry.Listeners, host string) (hosts []string) {
@@ -136,32 +147,22 @@ func Read(ctx context.Context, st registry.Store, root registry.Root) (*Map, err
 	return Parse(root, all, nil), nil
 }
 
-// Misreaders has the sorted ids of the daemons that would misread each kind of mark.
-type Misreaders struct{ Encoded, Epoch, Topic []int32 }
-
-// FindMisreaders includes the daemons that are down, because they may start again with their release.
-func FindMisreaders(ctx context.Context, st registry.Store, root registry.Root) (Misreaders, error) {
+// AllReadTopicMarks reports whether each daemon KnowsTopicMarks. It includes those that are down,
+// because they may start again with their release.
+func AllReadTopicMarks(ctx context.Context, st registry.Store, root registry.Root) (bool, error) {
 	res, err := st.Txn(ctx, registry.Txn{Then: []registry.Op{
 		{Kind: registry.OpGet, Key: root.Brokers(), Prefix: true},
 		{Kind: registry.OpGet, Key: Prefix(root), Prefix: true},
 	}})
 	if err != nil {
-		return Misreaders{}, fmt.Errorf("list the daemons: %w", err)
+		return false, fmt.Errorf("list the daemons: %w", err)
 	}
-	expected := Parse(root, slices.Concat(res.Items[0].KVs, res.Items[1].KVs), nil).Expected
-	var found Misreaders
-	for _, id := range slices.Sorted(maps.Keys(expected)) {
-		if !expected[id].KnowsEncodedMarks {
-			found.Encoded = append(found.Encoded, id)
-		}
-		if !expected[id].KnowsEpochMarks {
-			found.Epoch = append(found.Epoch, id)
-		}
-		if !expected[id].KnowsTopicMarks {
-			found.Topic = append(found.Topic, id)
+	for _, d := range Parse(root, slices.Concat(res.Items[0].KVs, res.Items[1].KVs), nil).Expected {
+		if !d.KnowsTopicMarks {
+			return false, nil
 		}
 	}
-	return found, nil
+	return true, nil
 }
 
 // Parse returns the Map of the keys, and skips those that it cannot read. It reuses the
@@ -192,9 +193,6 @@ func Parse(root registry.Root, kvs []registry.KV, old *keys.Topics) *Map {
 	m.addPartitions(states, withGroups)
 	for id, rec := range m.Registered {
 		d := m.Expected[id]
-		if rec.MusterVersion == "" { // a later release has left the enrollment, before a downgrade
-			d.Enrollment = Enrollment{}
-		}
 		d.Version, d.Host, d.Port = 1, rec.Host, rec.Port
 		d.ListenerHosts = otherHosts(rec.Listeners, rec.Host)
 		m.Expected[id] = d

@@ -106,7 +106,7 @@ func holdOf(g *kmsg.DescribeGroupsResponseGroup) (Hold, error) {
 		return Hold{}, withoutAnswer(g.ErrorCode)
 	}
 	h := Hold{Known: in.Known, Held: in.Held, Holder: in.Holder, Problem: in.Problem, Passing: in.Passing, Waiting: in.Waiting, Fragile: in.Fragile,
-		Topics: in.Topics, Denied: in.Denied, Joined: in.Joined, Unauthorized: in.IsUnauthorized()}
+		Topics: in.Topics, Denied: in.Denied, Joined: in.Joined, Unauthorized: in.Unauthorized}
 	for _, m := range in.Others {
 		h.Others = append(h.Others, KafkaMember(m))
 	}

@@ -82,7 +82,7 @@ func (s Stores) noteKept(ctx context.Context, group string, offsets map[keys.Log
 	for log, offset := range offsets {
 		puts = append(puts, registry.Put(keys.KeptKey(s.Root, group, log), registry.FormatOffset(offset), 0))
 	}
-	// The daemons of 0.7 deny this key to a profile, and so does a worker's role. The worst outcome is a needless mark.
+	// A worker's role denies this key. The worst outcome is a needless mark.
 	if err := s.putAll(ctx, puts); err != nil && !errors.Is(err, registry.ErrPermission) {
 		return fmt.Errorf("note the offsets of group %s that are beyond their logs: %w", group, err)
 	}

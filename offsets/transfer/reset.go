@@ -220,7 +220,7 @@ type PlanRow struct {
 	token   int64  // of its owner; 0 for none
 
 	lease registry.LeaseID // of its owner
-	node  *keys.OffsetNode // if Position is set; a pointer keeps PlanRow comparable
+	node  *keys.OffsetNode // if Position is set
 
 	checkpoint bool   // its topic has no log
 	copied     bool   // the coordinator copies the write to the topic to its key

@@ -23,7 +23,7 @@ type Metrics struct {
 	commits    *prometheus.CounterVec
 
 	lag     *prometheus.GaugeVec // Collect fills it from readers
-	readers *readers             // a pointer keeps Metrics comparable
+	readers readers
 }
 
 // readers are the running members that read records.
@@ -62,7 +62,7 @@ func NewMetrics() *Metrics {
 			"Offsets that consumers tried to commit, by outcome.")), []string{"group", "outcome"}),
 		lag: prometheus.NewGaugeVec(prometheus.GaugeOpts(opts("lag_records",
 			"Offsets from a consumer's first unfinished record to the end of the log.")), []string{"group", "topic", "partition"}),
-		readers: &readers{of: map[*meter]ReadingWork{}},
+		readers: readers{of: map[*meter]ReadingWork{}},
 	}
 }
 

@@ -158,7 +158,7 @@ func (m *conns) explainLate(err error) error {
 		err = slowError(err)
 	}
 	if m.doubt() != "" {
-		return matching{err, ErrNoQuorum} // as released
+		return matching{err, ErrNoQuorum}
 	}
 	return err
 }

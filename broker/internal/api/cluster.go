@@ -69,8 +69,6 @@ type Broker struct {
 
 	// Listeners has its addresses for the clients of named listeners; nil for none.
 	Listeners *registry.Listeners
-	// Format is that of its registry.BrokerRecord.
-	Format int32
 }
 
 // Topic is a topic with all of its partitions, also those without a leader.

@@ -119,7 +119,7 @@ func (c *Catalog) applyBroker(id int32, e *registry.Event, ch *Change) error {
 	if err != nil {
 		return err
 	}
-	c.brokers[id] = liveBroker{Broker: api.Broker{ID: id, Host: rec.Host, Port: rec.Port, Listeners: rec.Listeners, Format: rec.Format}, lease: e.Lease, created: e.CreateRevision}
+	c.brokers[id] = liveBroker{Broker: api.Broker{ID: id, Host: rec.Host, Port: rec.Port, Listeners: rec.Listeners}, lease: e.Lease, created: e.CreateRevision}
 	return nil
 }
 

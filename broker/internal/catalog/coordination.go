@@ -36,17 +36,13 @@ type Coordination struct {
 	Store   string    // registry.SettingStore, or "" if it is not set
 	States  []State   // sorted by partition
 	Daemons []Daemon  // sorted by id
-	TooOld  int       // the other live brokers
 }
 
 // Coordination returns the present state of a coordinator's topic.
 func (c *Catalog) Coordination(name string) (v Coordination) {
 	for id, b := range c.brokers {
-		if b.Format >= registry.FormatEtcdStore {
-			v.Daemons = append(v.Daemons, Daemon{id, net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))), b.lease, b.created})
-		}
+		v.Daemons = append(v.Daemons, Daemon{id, net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))), b.lease, b.created})
 	}
-	v.TooOld = len(c.brokers) - len(v.Daemons)
 	slices.SortFunc(v.Daemons, func(a, b Daemon) int { return cmp.Compare(a.ID, b.ID) })
 	t := c.topics[name]
 	if t == nil || t.record == nil || t.record.NoLog {

@@ -316,7 +316,7 @@ func (c *core[M]) complete(call *Call, err error) {
 	switch {
 	case call == nil:
 	case call.written != nil:
-		c.resume(*call.written, err)
+		c.resume(call.written, err)
 	default:
 		c.done = append(c.done, completion{call, err})
 	}

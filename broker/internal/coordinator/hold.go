@@ -49,7 +49,7 @@ func (c *core[M]) takeEffect(op *operation[M], r Result) (outcome[M], bool) {
 	if r.Written == nil {
 		r.Written = func(error, time.Time) Result { return Result{} }
 	}
-	write := &operation[M]{call: &Call{written: new(r.Written)}}
+	write := &operation[M]{call: &Call{written: r.Written}}
 	return outcome[M]{operation: write, result: Result{Records: r.Records, Once: true}}, true
 }
 

@@ -198,9 +198,8 @@ type Call struct {
 	err     error
 	waiting *atomic.Int64 // of its partition; nil if it does not count
 
-	// written is set if a Result waits for the call, instead of a caller. It is a pointer to
-	// keep Call comparable.
-	written *func(error, time.Time) Result
+	// written is set if a Result waits for the call, instead of a caller.
+	written func(error, time.Time) Result
 
 	lead   confirmer // nil if its partition needs no confirmations
 	ticket uint64    // taken when the call was submitted

@@ -21,7 +21,6 @@ import (
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
@@ -44,14 +43,12 @@ const (
 const (
 	viewCutover = iota
 	viewGroups
-	viewBrokers
-	viewDaemons
 )
 
 // Keep returns a filter that reports true for the registry keys that the copier must watch.
 func Keep(root registry.Root) func(key string) bool {
 	paths, groups := cutover.In(root), root.Groups()
-	prefixes := []string{paths.Sources(), paths.Census(), root.Brokers(), daemons.Prefix(root)}
+	prefixes := []string{paths.Sources(), paths.Census()}
 	for _, dir := range []string{cutover.DirRecords, cutover.DirPending, cutover.DirIgnored, cutover.DirCopies, cutover.DirRecopy, cutover.DirWanted} {
 		prefixes = append(prefixes, paths.Dir(dir))
 	}
@@ -157,7 +154,7 @@ func (c *Copier) runTerm(ctx context.Context, own *registry.Ownership) (err erro
 	}
 	defer t.tool.Close()
 	root := c.opts.Root
-	prefixes := []string{viewCutover: c.paths.Prefix(), viewGroups: root.Groups(), viewBrokers: root.Brokers(), viewDaemons: daemons.Prefix(root)}
+	prefixes := []string{viewCutover: c.paths.Prefix(), viewGroups: root.Groups()}
 	if t.view, err = registry.OpenView(ctx, c.opts.ViewStore, prefixes, registry.ViewOptions{Keep: Keep(root), Logger: c.opts.Logger}, t.noteChanges); err != nil {
 		return fmt.Errorf("read the groups: %w", err)
 	}
@@ -281,22 +278,6 @@ func (t *term) snapshotAt(ctx context.Context, revision int64) (registry.Snapsho
 	defer cancel()
 	err := t.view.CatchUp(ctx, revision)
 	return t.view.Snapshot(), err
-}
-
-// checkReleases returns an error while any daemon runs an earlier release of Muster that would mistake a copy for a consumer's commit.
-func (t *term) checkReleases() error {
-	s := t.view.Snapshot()
-	var old []int32
-	for id, d := range daemons.Parse(t.opts.Root, slices.Concat(s.Under(viewBrokers), s.Under(viewDaemons)), nil).Expected {
-		if !d.KnowsCopies {
-			old = append(old, id)
-		}
-	}
-	if len(old) == 0 {
-		return nil
-	}
-	slices.Sort(old)
-	return fmt.Errorf("daemon %s has an earlier release; upgrade it, or remove it with muster brokers forget", safetext.Ranges(old))
 }
 
 // answerRequests carries out the requests that commands and consumers have written to the registry for the copier, such as "copy these

@@ -22,7 +22,7 @@
 //
 // A copy does not expire. Its metadata has a mark, which carries the offset's leader epoch, and makes the daemons report the partition as having no offset in Kafka.
 // So a copy changes neither where a consumer at Muster starts nor what a migration does. Earlier releases wrote marks as plain
-// text. Once all daemons can read marks in Base64, the copier replaces the plain marks, on copies and on other lasting offsets.
+// text. The copier replaces those by marks in Base64, on copies and on other lasting offsets.
 //
 // Kafka has no conditional commit, so a daemon first reads Kafka's offset and then writes the copy.
 // Kafka refuses the copy while the group has members at Kafka. But a client that is not a member may commit

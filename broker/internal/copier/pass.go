@@ -145,16 +145,14 @@ func (c *Copier) addRows(ctx context.Context, list []*facts, since time.Time) {
 // gather reads all that the copier needs to know about the named groups. It reads Kafka's offsets first,
 // then the offset keys, and then the start and end of each log. In another order, a commit between two
 // reads could make Kafka's offset seem larger than the registry's, or the registry's offset larger than the
-// log's end. If refusal is not nil, gather does not ask Kafka, and stores refusal as each group's error.
-func (t *term) gather(ctx context.Context, names []string, refusal error) ([]*facts, error) {
+// log's end.
+func (t *term) gather(ctx context.Context, names []string) ([]*facts, error) {
 	list := make([]*facts, len(names))
 	for i, name := range names { // only a question from before the read of Kafka's offsets counts as answered
-		list[i] = &facts{name: name, Upstream: holds.Upstream{Err: refusal}, asked: t.takeQuestion(name)}
+		list[i] = &facts{name: name, asked: t.takeQuestion(name)}
 	}
-	if refusal == nil {
-		for i, upstream := range t.opts.Holds.Inspect(ctx, names) {
-			list[i].Upstream = upstream
-		}
+	for i, upstream := range t.opts.Holds.Inspect(ctx, names) {
+		list[i].Upstream = upstream
 	}
 	if err := t.readKeys(ctx, list); err != nil {
 		return nil, err
@@ -177,16 +175,14 @@ func (t *term) gather(ctx context.Context, names []string, refusal error) ([]*fa
 			f.last = last
 		}
 	}
-	if refusal == nil {
-		t.readTopicIDs(ctx, list)
-		t.readKafkaMembersTopics(ctx, list)
-		for _, f := range list {
-			f.deleted = f.deletedTopics()
-			f.atKafka = f.topicsAtKafka()
-		}
-		t.addRows(ctx, list, time.Now())
-		t.confirmEnds(ctx, list)
+	t.readTopicIDs(ctx, list)
+	t.readKafkaMembersTopics(ctx, list)
+	for _, f := range list {
+		f.deleted = f.deletedTopics()
+		f.atKafka = f.topicsAtKafka()
 	}
+	t.addRows(ctx, list, time.Now())
+	t.confirmEnds(ctx, list)
 	for _, f := range list {
 		if f.before.AtKafka && f.members { // the copier does not watch owner keys, because it needs them for few groups
 			err = cmp.Or(err, t.readOwners(ctx, f))
@@ -266,20 +262,19 @@ const (
 // pass compares the offsets of the named groups in the registry with their offsets in Kafka, and makes the writes
 // that are needed. Most failures are stored in the group's Copies.Problem, and pass returns only the other failures.
 func (t *term) pass(ctx context.Context, names []string, writes scope) (failure error) {
-	refusal := t.checkReleases()
 	mayExpire := sync.OnceValue(func() bool { return t.opts.Holds.MayExpire(ctx) })
 	for part := range slices.Chunk(names, passBatch) {
-		list, err := t.gather(ctx, part, refusal)
+		list, err := t.gather(ctx, part)
 		t.noteAttempt(ctx, gathering, err)
 		if err != nil {
 			return err
 		}
 		errs := make([]error, len(list))
-		contain.Each(len(list), maxWriters, func(i int) { errs[i] = t.update(ctx, list[i], writes, refusal != nil, mayExpire) })
+		contain.Each(len(list), maxWriters, func(i int) { errs[i] = t.update(ctx, list[i], writes, mayExpire) })
 		for i, f := range list {
 			t.sightings[f.name] = f.last
 			switch err, copying := cmp.Or(errs[i], f.failed), retrylog.Group("copying the offsets of", f.name); {
-			case refusal != nil, f.ignored: // an upgrade is under way, or nobody needs the copies
+			case f.ignored: // nobody needs the copies
 				t.noteAttempt(ctx, copying, nil)
 			case err != nil, f.before.Problem == "": // otherwise the write that has failed was not due again
 				t.noteAttempt(ctx, copying, err)
@@ -291,12 +286,12 @@ func (t *term) pass(ctx context.Context, names []string, writes scope) (failure 
 }
 
 // update brings a group's copies in Kafka up to date, and remembers the resulting offsets in f.last for the next comparison.
-func (t *term) update(ctx context.Context, f *facts, writes scope, refused bool, mayExpire func() bool) error {
+func (t *term) update(ctx context.Context, f *facts, writes scope, mayExpire func() bool) error {
 	if unknown := f.takenAt == 0 && f.before.Version == 0; unknown && (len(f.keys) == 0 || len(f.rows) == 0) {
 		return nil // nothing to copy: the group was never taken, and has no offsets in Kafka's topics yet
 	}
 	if failure := f.failure(); failure != nil {
-		return t.noteFailure(ctx, f, failure, writes, refused)
+		return t.noteFailure(ctx, f, failure, writes)
 	}
 	if len(f.before.Saved) > 0 {
 		return t.restoreSaved(ctx, f)
@@ -325,10 +320,8 @@ func (t *term) update(ctx context.Context, f *facts, writes scope, refused bool,
 		t.wake(f.name)
 	}
 	// Replace plain-text marks only if Kafka still accepts lasting commits. Otherwise committing the offsets again would make them expire.
-	if len(p.renewals) > 0 && t.opts.Holds.EncodesMarks() && !mayExpire() {
+	if len(p.renewals) > 0 && !mayExpire() {
 		p.after.PlainMarks = !t.renewMarks(ctx, f.name, p.renewals)
-	} else if len(p.commits) > 0 && !t.opts.Holds.EncodesMarks() {
-		p.after.PlainMarks = true
 	}
 	return t.save(ctx, f, p.after, nil)
 }
@@ -336,16 +329,15 @@ func (t *term) update(ctx context.Context, f *facts, writes scope, refused bool,
 // noteFailure handles a group whose offsets the copier could not compare with Kafka's. If offset keys are
 // waiting to be copied, it stores the failure in the group's Copies.Problem. Otherwise it returns the failure.
 // It does both for a group that last ran at Kafka, because a consumer may be waiting for this comparison.
-func (t *term) noteFailure(ctx context.Context, f *facts, failure error, writes scope, refused bool) error {
+func (t *term) noteFailure(ctx context.Context, f *facts, failure error, writes scope) error {
 	described := fmt.Errorf("ask Kafka about group %s: %w", safetext.Name(f.name), failure)
 	c := f.countKeys()
 	if c.Revision >= c.Seen && !c.Deleted {
 		return described
 	}
 	// Storing a new value of Seen makes the daemons write the group's offsets back to the old ZooKeeper. Keep the old value
-	// while a daemon has an earlier release, and also while a failure is already stored and only urgent writes are wanted.
-	waits := writes == urgentWrites && f.before.Problem != ""
-	if refused || waits {
+	// while a failure is already stored and only urgent writes are wanted.
+	if writes == urgentWrites && f.before.Problem != "" {
 		c = f.before
 	}
 	if err := t.save(ctx, f, c, failure); err != nil || !c.AtKafka {
@@ -472,7 +464,7 @@ func (t *term) recommit(ctx context.Context, name string, lasting bool) error {
 			_, _ = t.tool.Release(ctx, name) // if the release fails, the check of f.Held below returns an error
 		}
 	}
-	list, err := t.gather(ctx, []string{name}, t.checkReleases())
+	list, err := t.gather(ctx, []string{name})
 	if err != nil {
 		return err
 	}

@@ -41,7 +41,7 @@ type Dir struct {
 
 	path string
 	lock *os.File
-	mu   sync.Mutex // guards the lease and version of id, which change while the daemon runs
+	mu   sync.Mutex // guards the lease of id, which changes while the daemon runs
 	id   identity
 	// fresh is true until a daemon has registered from here. A refused start must not claim
 	// the directory, because the next attempt may use another broker id.
@@ -56,16 +56,9 @@ type identity struct {
 	Lease     string `json:"lease,omitempty"` // hexadecimal
 }
 
-// Versions of the directory. They have the same layout. Version 2 says that coordinators keep
-// records in etcd, which a program of version 1 would replace with empty logs. Version 3 says that
-// logs may have transactions, whose aborted records an older program would serve as committed.
-// Version 4 says that it may have the state of share groups, which an older program would not protect.
-const (
-	diskVersion         = 1
-	etcdVersion         = 2
-	transactionsVersion = 3
-	shareVersion        = 4
-)
+// version is that of the directory. The versions from 1 on have the same layout, so each of them opens, and its next
+// save raises it. Only Muster 0.1 and 0.2 then refuse the directory, whose records they might misread.
+const version = 4
 
 // Open locks the directory, creating it if needed. It refuses another broker's directory.
 func Open(ctx context.Context, path string, brokerID int32) (*Dir, error) {
@@ -87,7 +80,7 @@ func Open(ctx context.Context, path string, brokerID int32) (*Dir, error) {
 		}
 		return nil, fmt.Errorf("lock data directory %s: %w", path, err)
 	}
-	d := &Dir{path: path, lock: lock, id: identity{Version: diskVersion, BrokerID: brokerID}}
+	d := &Dir{path: path, lock: lock, id: identity{Version: version, BrokerID: brokerID}}
 	d.Spend = func(_ int64, write func() error) error { return write() }
 	if err := d.load(brokerID); err != nil {
 		return nil, errors.Join(err, forksafe.Unlock(lock))
@@ -133,10 +126,10 @@ func (d *Dir) load(brokerID int32) error {
 	if err := json.Unmarshal(data, &id); err != nil {
 		return fmt.Errorf("%s cannot be read: %w", d.file(), err)
 	}
-	if id.Version > shareVersion {
-		return fmt.Errorf("data directory %s has version %d and this program knows up to %d: use a newer one", d.path, id.Version, shareVersion)
+	if id.Version > version {
+		return fmt.Errorf("data directory %s has version %d and this program knows up to %d: use a newer one", d.path, id.Version, version)
 	}
-	if id == (identity{Version: diskVersion, BrokerID: id.BrokerID}) { // a first start was killed before it found its cluster
+	if id.Version > 0 && id.ClusterID == "" && id.Lease == "" { // a first start was killed before it found its cluster
 		d.fresh = true
 		return d.save()
 	}
@@ -145,6 +138,7 @@ func (d *Dir) load(brokerID int32) error {
 			"if the directory holds another cluster, such as a trial, move it away whole", d.path, id.BrokerID, id.BrokerID)
 	}
 	d.id = id
+	d.id.Version = version
 	return nil
 }
 
@@ -194,35 +188,6 @@ func (d *Dir) SetLease(id registry.LeaseID) error {
 	defer d.mu.Unlock()
 	d.id.Lease = strings.TrimPrefix(registry.LeaseText(id), "-")
 	return d.save()
-}
-
-// SetUsesEtcd records whether coordinators keep records in etcd. Call it before they do.
-func (d *Dir) SetUsesEtcd(uses bool) error {
-	if uses {
-		return d.setVersion(etcdVersion)
-	}
-	return d.setVersion(diskVersion)
-}
-
-// SetUsesTransactions records for good that logs may have transactions. Call it before they do.
-func (d *Dir) SetUsesTransactions() error { return d.setVersion(transactionsVersion) }
-
-// SetUsesShareGroups is like SetUsesTransactions, for the records of share groups.
-func (d *Dir) SetUsesShareGroups() error { return d.setVersion(shareVersion) }
-
-func (d *Dir) setVersion(version int) error {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	before := d.id.Version
-	if before == version || before > version && before >= transactionsVersion {
-		return nil
-	}
-	d.id.Version = version
-	err := d.save()
-	if err != nil {
-		d.id.Version = before
-	}
-	return err
 }
 
 // Path returns the path given to Open.

@@ -20,8 +20,6 @@
 //
 // # Versions
 //
-// A daemon refuses a directory with a newer version than it knows. Version 2 means that the cluster
-// has __consumer_offsets in etcd, where an older daemon would begin empty logs. It returns to 1
-// when no partition is left there. Version 3 means that the daemon has taken part in a transaction,
-// and 4 that it has served a share group.
+// A daemon refuses a directory with a newer version than it knows. It writes version 4, and
+// opens the versions 1 to 4, which have the same layout.
 package datadir

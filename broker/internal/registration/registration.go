@@ -24,7 +24,6 @@ import (
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/daemons"
-	"github.com/muster-io/muster/internal/group/placement"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/registry"
 )
@@ -142,6 +141,9 @@ func (r *Registration) Lease() registry.LeaseID {
 // goes on at another address, which means that the directory is a copy. A record held by
 // another daemon is an error that names the holder.
 func (r *Registration) Register(ctx context.Context) error {
+	if err := r.checkReleases(ctx); err != nil {
+		return err
+	}
 	former := r.opts.Dir.Lease()
 	if former != 0 {
 		kv, _, err := registry.GetKey(ctx, r.opts.Store, r.opts.Root.Broker(r.opts.BrokerID))
@@ -236,6 +238,9 @@ func (r *Registration) isRenewed(ctx context.Context, lease registry.LeaseID) (b
 	}
 }
 
+// recordFormat is registry.BrokerRecord.Format.
+const recordFormat = 5
+
 // brokerRecord returns the value to register under a lease.
 func (r *Registration) brokerRecord(lease registry.LeaseID) ([]byte, error) {
 	if err := r.checkUnchanged(); err != nil {
@@ -247,7 +252,7 @@ func (r *Registration) brokerRecord(lease registry.LeaseID) ([]byte, error) {
 	}
 	rec := r.opts.Record
 	rec.Version, rec.Host, rec.Port, rec.JMXPort = 1, r.opts.Host, r.opts.Port, -1
-	rec.Timestamp, rec.Format, rec.KafkaTopics = strconv.FormatInt(time.Now().UnixMilli(), 10), placement.Format, r.kafkaTopics
+	rec.Timestamp, rec.Format, rec.KafkaTopics = strconv.FormatInt(time.Now().UnixMilli(), 10), recordFormat, r.kafkaTopics
 	rec.MusterVersion, _ = buildinfo.Read()
 	return registry.Encode(rec)
 }

@@ -63,8 +63,6 @@
 //     records stay locked.
 //   - A topic is deleted. Its state goes too. A daemon that has not seen the deletion, or whose
 //     registry has only lost the topic, keeps the state for 24 hours of its uptime.
-//   - The cluster has a daemon without share groups. New members wait until it is upgraded or
-//     stopped. If it is their coordinator, they fail.
 //   - An ordinary topic is named __share_group_state. Share groups are refused until you delete it.
 //
 // # Memory

@@ -74,7 +74,7 @@ type Summary struct {
 // kerr.CoordinatorNotAvailable if another attempt may succeed.
 type States interface {
 	// Admit returns the reason why the cluster cannot have share groups, with its Kafka error. Call it
-	// before a group's first record is written. It writes to the disk once, and is cheap afterwards.
+	// before a group's first record is written.
 	Admit() error
 	// Initialize sets up state. An older epoch than the stored one gets kerr.FencedStateEpoch, and the
 	// same epoch changes nothing. A newer one with an offset drops the states of all records.

@@ -231,3 +231,21 @@ func checkQuotes(t *testing.T, guide, transcript string) {
 		return quote
 	}))
 }
+
+// withoutColumns removes the last columns of each table, as far as they have one of the headings. A table ends at a shorter line.
+func withoutColumns(output string, headings ...string) string {
+	lines, n := strings.Split(output, "\n"), 0
+	for i, line := range lines {
+		fields := strings.Fields(line)
+		if len(fields) <= n {
+			n = 0
+		}
+		for n < len(fields) && slices.Contains(headings, fields[len(fields)-1-n]) {
+			n++
+		}
+		for _, field := range slices.Backward(fields[len(fields)-n:]) {
+			lines[i] = strings.TrimRight(strings.TrimSuffix(lines[i], field), " ")
+		}
+	}
+	return strings.Join(lines, "\n")
+}

@@ -29,7 +29,7 @@ import (
 	"github.com/muster-io/muster/registry/etcdclient"
 )
 
-const releasedOutput = "testdata/groups-f773cf7.txt"
+const releasedOutput = "testdata/groups-89b7c5c4.txt"
 
 // A substitution replaces the matches of a regular expression, in which ^ and $ match at each line.
 type substitution struct{ pattern, by string }
@@ -40,29 +40,6 @@ func substitute(text string, list []substitution) string {
 	}
 	return text
 }
-
-// corrections are the intended changes of wording since the release. Scripts may read the
-// output, so keep this list short. It applies to both texts before they are compared.
-var corrections = []substitution{
-	{`\b1 (finding|member|partition|reason)s\b`, "1 $1"},
-	{`^consumer group: `, "consumer-protocol group: "},
-	{`Consumer group (\S+ is rebalancing)`, "Group $1"},
-	{`classic or consumer group`, "Kafka group"},
-	{`1 more partitions have no owner or several`, "the assignment has 1 more fault"},
-	{`suspicions; looking again`, "possible problems; checking again"},
-	{`give back`, "revoke"},
-	{`^((?:ownerless|moving|shared)[^:\n]*: \w+)/`, "$1:"},
-	{`^(pending for [^\n]* must revoke \w+)/`, "$1:"},
-	{`is due it and has not claimed`, "is assigned but has not claimed"},
-	{`is due it and has not taken`, "is assigned but has not acknowledged"},
-	{`is due it`, "is assigned to it"},
-	{`no owner before is known`, "the previous owner is unknown"},
-	{`is not in order`, "failed verification"},
-	{`, on host 127\.0\.0\.1`, ""},
-}
-
-// newFields have been added to the JSON since the release.
-var newFields = regexp.MustCompile(`,"watched":"\w+"`)
 
 // variations remove what differs between two runs.
 var variations = []substitution{
@@ -86,7 +63,7 @@ var variations = []substitution{
 }
 
 // TestReleasedOutput compares what the tools print about groups of each kind, in order and
-// not in order, with what the binary of commit f773cf7 printed.
+// not in order, with what Muster 0.9 printed.
 func TestReleasedOutput(t *testing.T) {
 	t.Parallel()
 	r := newRecording(t)
@@ -296,7 +273,7 @@ func (r *recording) commit(group string) {
 func (r *recording) show(line string) {
 	for _, line := range []string{line, line + " -o json"} {
 		status, out, errOut := r.execute(line)
-		if line == "groups list" { // only its CSV has the released order of columns
+		if line == "groups list" { // only its CSV has the same columns in each run
 			status, out, errOut = r.execute(line + " -o csv")
 			out = strings.ReplaceAll(out, ",", " ")
 		}
@@ -327,9 +304,9 @@ func (r *recording) execute(line string) (status int, stdout, stderr string) {
 func (r *recording) add(line, output string) {
 	var compact bytes.Buffer
 	if json.Compact(&compact, []byte(output)) == nil {
-		output = newFields.ReplaceAllString(compact.String(), "") + "\n"
+		output = compact.String() + "\n"
 	}
-	fmt.Fprintf(&r.text, "\n$ %s\n%s", line, withoutColumns(output, newColumns...))
+	fmt.Fprintf(&r.text, "\n$ %s\n%s", line, output)
 }
 
 // showDoctorWithoutWait records the doctor's standard output where the command would first
@@ -392,7 +369,7 @@ func (r *recording) compare() {
 	}
 	released, err := os.ReadFile(releasedOutput)
 	r.must(err)
-	got, want := strings.Split(substitute(text, corrections), "\n$ "), strings.Split(substitute(string(released), corrections), "\n$ ")
+	got, want := strings.Split(text, "\n$ "), strings.Split(string(released), "\n$ ")
 	if len(got) != len(want) {
 		r.Fatalf("ran %d commands, and %s has %d", len(got), releasedOutput, len(want))
 	}

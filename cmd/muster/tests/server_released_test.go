@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/testkit/certs"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 )
 
@@ -37,14 +38,13 @@ const changedSettings = `--broker-id=7 --auto-create-topics=false --num-partitio
 	--group-consumer-rebalance-heartbeat-interval-ms=8 --group-consumer-heartbeat-hold-ms=9`
 
 // changedDefaults has the defaults that differ from the release on purpose.
-var changedDefaults = strings.NewReplacer("heartbeat-hold-ms=0", "heartbeat-hold-ms=5000", "heartbeat.hold.ms=0", "heartbeat.hold.ms=5000",
-	"flag --offsets-retention-minutes=10080\n", "", "offsets.retention.minutes=10080", "offsets.retention.minutes=2147483647")
+var changedDefaults = strings.NewReplacer("flag --offsets-retention-minutes=10080\n", "", "offsets.retention.minutes=10080", "offsets.retention.minutes=2147483647")
 
-// The daemon has every flag, variable, default and DescribeConfigs entry of the release f773cf7.
+// The daemon has every flag, variable, default and DescribeConfigs entry of Muster 0.9.
 // It may have more, and may explain them in other words.
 func TestReleasedSettings(t *testing.T) {
 	parallel(t)
-	const recording = "testdata/settings-f773cf7.txt"
+	const recording = "testdata/settings-89b7c5c4.txt"
 	program := cmp.Or(*recordSettings, os.Args[0])
 	got := slices.Concat(serverFlagsOf(t, program), brokerConfigsOf(t, program, "default", ""), brokerConfigsOf(t, program, "changed", changedSettings))
 	if *recordSettings != "" {
@@ -61,6 +61,38 @@ func TestReleasedSettings(t *testing.T) {
 	}
 	if t.Failed() {
 		t.Logf("the daemon has:\n%s", strings.Join(got, ""))
+	}
+}
+
+// Machines still have the files muster.env and secure.env of Muster 0.3. Only their paths and addresses are replaced here.
+func TestReleasedEnvironmentFiles(t *testing.T) {
+	parallel(t)
+	authority := certs.New(t, "authority")
+	node := authority.Issue(t, "node", nil)
+	places := []string{",node2=https://node2:2380,node3=https://node3:2380", "", "/var/lib/muster", t.TempDir(), "127.0.0.1:8080", daemontest.Address(t),
+		"/etc/muster/ca.pem", authority.Cert, "/etc/muster/node.pem", node.Cert, "/etc/muster/node-key.pem", node.Key,
+		"/etc/muster/listener.pem", node.Cert, "/etc/muster/listener-key.pem", node.Key}
+	for _, port := range []string{"2379", "2380", "9092", "9093"} {
+		address := daemontest.Address(t)
+		places = append(places, "0.0.0.0:"+port, address, "node1:"+port, address)
+	}
+	cmd := serverProcess(t, os.Args[0])
+	for _, file := range []string{"muster.env", "secure.env"} {
+		text, err := os.ReadFile("testdata/env-07b6245b/" + file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		cmd.Env = append(cmd.Env, regexp.MustCompile(`(?m)^MUSTER_.*`).FindAllString(strings.NewReplacer(places...).Replace(string(text)), -1)...)
+	}
+	cmd.Stderr = t.Output()
+	out, err := cmd.StdoutPipe()
+	if err = cmp.Or(err, cmd.Start()); err != nil {
+		t.Fatal(err)
+	}
+	defer cmd.Wait()
+	defer cmd.Process.Signal(syscall.SIGTERM)
+	if line, err := bufio.NewReader(out).ReadString('\n'); !strings.HasPrefix(line, "ready broker=1 ") {
+		t.Errorf("the daemon has printed %q: %v", line, err)
 	}
 }
 
@@ -82,8 +114,7 @@ func serverFlagsOf(t *testing.T, program string) (lines []string) {
 	entry := regexp.MustCompile(`(?s)\n  (--[a-z-]+)\s.*?(?:\(default:\s+(\S+)\)\s+)?\[\$(\w+)\]`)
 	for _, m := range entry.FindAllStringSubmatch(string(help), -1) {
 		lines = append(lines, fmt.Sprintf("flag %s %s\n", m[1], m[3]))
-		// That default now depends on the memory limit. DescribeConfigs shows its value.
-		if m[2] != "" && m[1] != "--group-max-memory-bytes" {
+		if m[2] != "" {
 			lines = append(lines, fmt.Sprintf("flag %s=%s\n", m[1], m[2]))
 		}
 	}

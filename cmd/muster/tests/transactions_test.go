@@ -289,8 +289,4 @@ func TestDoctorExaminesTransactions(t *testing.T) {
 		upstreamtest.Start(t, d.Config)
 	}
 	says(t, c.awaitFindings(doctor.CodeTransactionHanging), " abort --topic orders --partition 1 --start-offset 1")
-
-	_, port, _ := strings.Cut(c.daemon.Config.Listen, ":")
-	plant(t, store, registry.Root("").Broker(9), `{"version":1,"host":"127.0.0.1","port":`+port+`,"format":2}`, keptAlive(t, store).Lease())
-	c.await("doctor --settle 1ms", "daemon 9 has format 2, and the cluster has transactional ids")
 }

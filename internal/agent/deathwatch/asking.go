@@ -79,9 +79,6 @@ func (k *asking) run(ctx context.Context) (err error) {
 			if len(k.refused) > 0 && len(k.refused) == len(k.named) {
 				return fmt.Errorf("refused: %s", k.refusal)
 			}
-			if err != nil && k.c.o.Tree != nil && !k.served {
-				return fmt.Errorf("%w; a daemon before release 0.8 cannot watch a process with children", err)
-			}
 			if err != nil {
 				return err
 			}

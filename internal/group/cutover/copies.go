@@ -188,7 +188,7 @@ func ParseCopies(kv registry.KV) (c Copies) {
 	return c
 }
 
-var errNoCopier = errors.New("the daemons have not answered; those of earlier releases copy nothing")
+var errNoCopier = errors.New("the daemons have not answered")
 
 // AskCopier asks the daemon that copies offsets to Kafka to carry out an action, and waits at most limit
 // for the answer. The action applies to the named groups, or to all groups if none is named.

@@ -8,9 +8,6 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// Format is the lowest registry.BrokerRecord.Format of a daemon that knows pauses and drains.
-const Format = 5
-
 // The methods in this file return a changed copy, and leave their receiver as it is.
 
 // WithPause returns r with the scope paused. A pause that has the same scope already keeps its

@@ -30,7 +30,7 @@ func askCertificates(ctx context.Context, alive map[int32]registry.BrokerRecord,
 		id, rec := ids[i], alive[ids[i]]
 		report, err := askCheckup(ctx, q.dialer, id, rec)
 		q.timeouts.note("certificates", err)
-		if report.Certificates == "" { // earlier releases do not tell
+		if err != nil { // a tool that may not ask can still shake hands
 			report.Certificates = pemfile.DescribeExpiry(fetchChain(ctx, q.dialer, rec.Listeners.All()), time.Now())
 		}
 		mu.Lock()

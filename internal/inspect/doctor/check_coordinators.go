@@ -2,8 +2,6 @@ package doctor
 
 import (
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 
 	"github.com/muster-io/muster/internal/base/safetext"
@@ -37,7 +35,7 @@ func (c *checker) checkCoordinators() {
 	unmoved := map[int32][]int32{} // by leader
 	c.eachPartition(offsetsTopic, func(n, leader int32, _ []int32) {
 		switch inEtcd := t.inEtcd(n); {
-		case inEtcd && c.unfit(leader) != "":
+		case inEtcd && !c.isRegistered(leader):
 			vacant = append(vacant, n)
 			quiet = append(quiet, span{c.root.PartitionState(offsetsTopic, n), false}, span{c.root.Broker(leader), false})
 		case inEtcd && want == registry.StoreDisk, !inEtcd && want == registry.StoreEtcd:
@@ -57,21 +55,15 @@ func (c *checker) checkCoordinators() {
 	}
 }
 
-// unfit returns why a broker cannot lead or move a partition in etcd, or "".
-func (c *checker) unfit(id int32) string {
-	switch b, alive := c.brokers[id]; {
-	case !alive:
-		return "is not registered"
-	case b.rec.Format < registry.FormatEtcdStore:
-		return "is too old"
-	}
-	return ""
+func (c *checker) isRegistered(id int32) bool {
+	_, registered := c.brokers[id]
+	return registered
 }
 
 func (c *checker) moveUnfinished(t *topicKeys, leader int32, partitions []int32) {
 	quiet := []span{{t.config.Key, false}}
-	why := c.unfit(leader)
-	if why == "" {
+	why := "is not registered"
+	if c.isRegistered(leader) {
 		// A daemon moves one partition at a time, so any new state may be progress.
 		why, quiet = "makes no progress", append(quiet, span{t.record.Key + "/partitions/", true})
 	}
@@ -84,12 +76,8 @@ func (c *checker) adviseEtcd(t *topicKeys, onDisk int) {
 	if len(c.brokers) < 2 || c.probes.etcdMembers == 0 || c.probes.etcdMembers == 2 {
 		return
 	}
-	f := c.find(CodeCoordinatorsOnDisk, *t.record,
+	c.find(CodeCoordinatorsOnDisk, *t.record,
 		fmt.Sprintf("%d daemons run, and %s has %s on disk", len(c.brokers), offsetsTopic, safetext.Count(onDisk, "partition")))
-	old := slices.DeleteFunc(slices.Sorted(maps.Keys(c.brokers)), func(id int32) bool { return c.unfit(id) == "" })
-	if len(old) > 0 {
-		f.Do = fmt.Sprintf("upgrade first: the daemons with the ids %v are too old; then %s", old, f.Do)
-	}
 }
 
 // partitionList names the first partitions, and counts the rest.

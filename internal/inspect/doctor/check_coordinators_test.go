@@ -22,8 +22,8 @@ const offsetsTopic = "/brokers/topics/__consumer_offsets"
 func coordinated(t *testing.T, setting string) *world {
 	w := newWorld(t)
 	w.put(offsetsTopic, `{"version":1,"partitions":{"0":[1],"1":[2],"2":[3]}}`, 0)
-	w.register(1, registry.FormatEtcdStore)
-	w.register(2, registry.FormatEtcdStore)
+	w.register(1)
+	w.register(2)
 	for p := range 3 {
 		w.lead(p, p+1, "")
 	}
@@ -33,8 +33,8 @@ func coordinated(t *testing.T, setting string) *world {
 	return w
 }
 
-func (w *world) register(id, format int) {
-	w.put(fmt.Sprint("/brokers/ids/", id), fmt.Sprintf(`{"version":1,"host":"127.0.0.1","port":1,"format":%d}`, format), w.broker)
+func (w *world) register(id int) {
+	w.put(fmt.Sprint("/brokers/ids/", id), `{"version":1,"host":"127.0.0.1","port":1}`, w.broker)
 	w.put(fmt.Sprint(offsetsTopic, "/", id), "1", w.broker)
 }
 
@@ -61,15 +61,12 @@ func TestCoordinatorFindings(t *testing.T) {
 		"a leader just died": {"etcd", func(w *world) { w.leadInEtcd(-1, 2, 1) }, func(w *world) { w.leadInEtcd(1); w.del("/brokers/ids/2") }, ""},
 		"stays vacant": {"etcd", func(w *world) { w.leadInEtcd(-1, 1, 3) }, nil,
 			"coordinator-vacant: no live daemon leads partitions [0 2] of __consumer_offsets"},
-		"led by an old daemon": {"etcd", func(w *world) { w.leadInEtcd(1, 2, 1); w.register(2, 0) }, nil,
-			"coordinator-vacant: no live daemon leads partitions [1] of __consumer_offsets"},
 		"moves on": {"disk", func(w *world) { w.leadInEtcd(1, 1, 1) }, func(w *world) { w.lead(0, 1, "") },
 			"coordinators-on-disk: 2 daemons run, and __consumer_offsets has 1 partition on disk"},
 		"does not move back": {"disk", func(w *world) { w.leadInEtcd(1, 1, 1) }, nil,
 			"coordinator-move-unfinished: daemon 1 makes no progress, and has yet to move partitions [0 1 2] of __consumer_offsets to disk"},
-		"away and too old": {"etcd", func(w *world) { w.register(2, 0) }, func(w *world) { w.leadInEtcd(1) },
-			"coordinator-move-unfinished: daemon 2 is too old, and has yet to move partitions [1] of __consumer_offsets to etcd\n" +
-				"coordinator-move-unfinished: daemon 3 is not registered, and has yet to move partitions [2] of __consumer_offsets to etcd\n" +
+		"away": {"etcd", func(*world) {}, func(w *world) { w.leadInEtcd(1, 2) },
+			"coordinator-move-unfinished: daemon 3 is not registered, and has yet to move partitions [2] of __consumer_offsets to etcd\n" +
 				"leader-not-alive: daemon 3 is not registered and leads 1 partition, for example in topic __consumer_offsets"},
 	} {
 		bubble.Test(t, func(t *testing.T) {
@@ -96,18 +93,17 @@ func TestCoordinatorFindings(t *testing.T) {
 func TestAdviceToMoveToEtcd(t *testing.T) {
 	const alter = "run muster topics alter __consumer_offsets --config muster.store=etcd"
 	for _, c := range []struct {
-		members, daemons, format int
-		want                     string
+		members, daemons int
+		want             string
 	}{
-		{3, 3, 2, alter},
-		{1, 3, 2, alter},
-		{3, 3, 0, "upgrade first: the daemons with the ids [3] are too old; then " + alter},
-		{2, 3, 2, ""},
-		{3, 1, 2, ""},
+		{3, 3, alter},
+		{1, 3, alter},
+		{2, 3, ""},
+		{3, 1, ""},
 	} {
 		bubble.Test(t, func(t *testing.T) {
 			w := coordinated(t, "")
-			w.register(3, c.format)
+			w.register(3)
 			if c.daemons == 1 {
 				w.put(offsetsTopic, `{"version":1,"partitions":{"0":[1]}}`, 0)
 				for _, key := range []string{"/brokers/ids/2", "/brokers/ids/3", offsetsTopic + "/2", offsetsTopic + "/3", offsetsTopic + "/partitions/1/state", offsetsTopic + "/partitions/2/state"} {

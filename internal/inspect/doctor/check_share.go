@@ -1,7 +1,6 @@
 package doctor
 
 import (
-	"fmt"
 	"slices"
 
 	"github.com/muster-io/muster/registry"
@@ -20,30 +19,8 @@ func (c *checker) checkShareGroups() {
 			}
 		}
 	}
-	if !c.inKafka {
-		c.checkShareRefusals()
-	}
-}
-
-// checkShareRefusals says why daemons refuse share groups. That is an error only in a cluster that has had some.
-func (c *checker) checkShareRefusals() {
-	used, supported := false, false
-	if t := c.topics[registry.ShareStateTopic]; t != nil && t.rec != nil {
-		used = registry.IsInternal(registry.ShareStateTopic, t.rec.ID())
-		if !used {
-			c.find(CodeShareGroupsRefused, *t.record, "an ordinary topic has the name "+registry.ShareStateTopic)
-		}
-	}
-	for _, b := range c.brokers {
-		supported = supported || b.rec.Format >= registry.FormatShareGroups
-	}
-	for id, b := range c.brokers {
-		if (used || supported) && b.rec.Host != "" && b.rec.Format < registry.FormatShareGroups {
-			f := c.find(CodeShareGroupsRefused, b.kv,
-				fmt.Sprintf("daemon %d has format %d, and share groups need format %d", id, max(b.rec.Format, 1), registry.FormatShareGroups))
-			if used {
-				f.Severity = Error
-			}
-		}
+	t := c.topics[registry.ShareStateTopic]
+	if !c.inKafka && t != nil && t.rec != nil && !registry.IsInternal(registry.ShareStateTopic, t.rec.ID()) {
+		c.find(CodeShareGroupsRefused, *t.record, "an ordinary topic has the name "+registry.ShareStateTopic)
 	}
 }

@@ -8,13 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -28,7 +25,6 @@ type transactionProbes struct {
 	at         time.Time
 	unfinished []groupapi.Transaction
 	hanging    []hangingTransaction
-	idsExist   bool // only asked if a daemon is too old for them
 }
 
 // A hangingTransaction is open in a log, and no coordinator will end it.
@@ -53,7 +49,6 @@ func askTransactions(ctx context.Context, alive map[int32]registry.BrokerRecord,
 	// The logs come first: a coordinator knows a transaction before any log does.
 	open := askOpen(ctx, brokers, alive, q)
 	if q.coordinated {
-		p.idsExist = len(tooOld(q.Brokers)) > 0 && anyTransactionalID(ctx, q.dialer, alive)
 		p.unfinished, err = brokers.Transactions(ctx)
 		q.timeouts.note("transactions", err)
 	}
@@ -89,36 +84,8 @@ func askOpen(ctx context.Context, brokers *groupapi.Client, alive map[int32]regi
 	return list
 }
 
-func tooOld(brokers map[int32]registry.BrokerRecord) []int32 {
-	return slices.DeleteFunc(slices.Collect(maps.Keys(brokers)), func(id int32) bool { return brokers[id].Format >= registry.FormatTransactions })
-}
-
-func anyTransactionalID(ctx context.Context, d groupapi.Dialer, alive map[int32]registry.BrokerRecord) bool {
-	cluster, err := d.NewCluster(client.SeedsOf(alive), private.ClientOffsets, false)
-	if err != nil {
-		return false
-	}
-	defer cluster.Close()
-	for id, rec := range alive {
-		b, err := cluster.Connect(ctx, client.NewNode(id, rec.Host, rec.Port))
-		if err != nil {
-			continue
-		}
-		if res, err := kmsg.NewPtrListTransactionsRequest().RequestWith(ctx, b); err == nil && len(res.TransactionStates) > 0 {
-			return true
-		}
-	}
-	return false
-}
-
 func (c *checker) checkTransactions() {
 	p := &c.probes.transactions
-	for id, b := range c.brokers {
-		if p.idsExist && b.rec.Host != "" && b.rec.Format < registry.FormatTransactions {
-			c.find(CodeBrokerTooOld, b.kv, fmt.Sprintf("daemon %d has format %d, and the cluster has transactional ids, which need format %d",
-				id, max(b.rec.Format, 1), registry.FormatTransactions))
-		}
-	}
 	for _, t := range p.unfinished {
 		if t.Decided() && p.at.Sub(t.Start) >= youngTransaction {
 			c.unfinishedTransaction(t)

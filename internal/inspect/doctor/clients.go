@@ -64,7 +64,7 @@ func askClients(ctx context.Context, d client.Dialer, rec registry.BrokerRecord)
 	} else if err == nil && client.IsDenied(&versions.UnknownTags) {
 		err = client.ErrNoOverview
 	} else if err == nil && !ok {
-		err = errors.New("it does not report its clients, and may be an older version of Muster")
+		err = errors.New("it does not report its clients")
 	}
 	return report, err
 }

@@ -107,7 +107,6 @@ const (
 	CodeTransactionAwaited     Code = "transaction-awaited"
 	CodeTransactionUnfinished  Code = "transaction-unfinished"
 	CodeTransactionHanging     Code = "transaction-hanging"
-	CodeBrokerTooOld           Code = "broker-too-old"
 	CodeShareGroupsRefused     Code = "share-groups-refused"
 	CodeDeadLettersStuck       Code = "dead-letters-stuck"
 	CodeWindowFull             Code = "window-full"
@@ -123,10 +122,10 @@ const (
 	CodeOldZooKeeperUnreachable Code = "old-zookeeper-unreachable"
 )
 
-// Codes are all codes, in the order in which findings are shown.
+// Codes are all codes, in the order in which findings of one severity are shown.
 func Codes() (codes []Code) {
-	for _, code := range problem.Codes() {
-		codes = append(codes, Code(code))
+	for _, row := range problem.All() {
+		codes = append(codes, Code(row.Code))
 	}
 	return codes
 }

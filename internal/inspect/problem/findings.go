@@ -136,12 +136,6 @@ var ofDoctor = []Row{
 		Do:       "run the command in the finding, with --command-config if the listener needs a login; then run the doctor again, which shows only a partition's oldest transaction",
 	},
 	{
-		Code:     "broker-too-old",
-		Severity: Error,
-		Means:    "a daemon does not support transactions, although the cluster has used them; as a coordinator it ignores pending offsets, and ends no transaction",
-		Do:       "upgrade that daemon, or stop it",
-	},
-	{
 		Code:     "unreadable-access-record",
 		Severity: Error,
 		Means:    "a user, an ACL or the cluster key cannot be parsed; such an ACL may be a deny, so --acls enforce refuses everybody but super users",
@@ -242,7 +236,7 @@ var ofDoctor = []Row{
 		Code:     "coordinator-vacant",
 		Severity: Warning,
 		Means:    "partitions of the offsets topic are in etcd, but no daemon took the lead during the check, so their groups cannot commit or rebalance",
-		Do:       "start a daemon, or upgrade one that is too old; if one runs, its log names the cause",
+		Do:       "start a daemon; if one runs, its log names the cause",
 	},
 	{
 		Code:     "coordinator-move-unfinished",
@@ -427,7 +421,7 @@ var ofDoctor = []Row{
 	{
 		Code:     "share-groups-refused",
 		Severity: Notice,
-		Means:    "the daemons refuse share groups while one of them is too old, or an ordinary topic has the name __share_group_state; it is an error if the cluster has had share groups",
+		Means:    "the daemons refuse share groups because an ordinary topic has the name __share_group_state",
 		Do:       "upgrade or stop that daemon; or copy what you need from that topic, and delete it",
 	},
 	{

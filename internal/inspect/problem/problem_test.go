@@ -31,9 +31,6 @@ func TestRowsAreComplete(t *testing.T) {
 			}
 		}
 	}
-	if len(Codes()) != len(all) {
-		t.Errorf("%d codes are in order, but %d have rows", len(Codes()), len(all))
-	}
 	for _, r := range ofDoctor {
 		if r.Kind != "" {
 			t.Errorf("%s has a kind, but is not among the problems that daemons observe", r.Code)

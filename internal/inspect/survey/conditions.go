@@ -465,7 +465,7 @@ func (s subject) findDifferentTopics() string {
 func (s subject) findFailedCopy() string {
 	c, takenAt := s.copies(), millis.Parse(s.record.Timestamp)
 	if overdue := takenAt != nil && s.now.Sub(*takenAt) > copyGrace; c.Version == 0 && overdue {
-		c.Problem = "no daemon has copied them; those of earlier releases do not"
+		c.Problem = "no daemon has copied them"
 	}
 	arrived := s.isAtKafka() && s.usedAtKafka() && !s.isHeld() && len(c.Saved) == 0
 	if !s.getsCopies() || s.lacksRegistryOffsets() || c.Problem == "" || arrived {

@@ -45,7 +45,7 @@ type entry struct {
 type Observed struct {
 	// Groups has the Progress, Troubles and WaitsFor of each group, by name.
 	Groups map[string]*groups.Facts
-	// Status is nil unless the question was about all groups, and for an older daemon. A daemon
+	// Status is nil unless the question was about all groups. A daemon
 	// that a slow etcd keeps from observing tells only this.
 	Status *groups.Status
 	// Late reports that no daemon has told anything, and that one has not answered in time.

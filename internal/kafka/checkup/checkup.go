@@ -1,7 +1,7 @@
 // Package checkup lets one daemon ask another what is wrong with it.
 //
 // The question is an empty tagged field of an ApiVersions request. The answer is a [Report] in
-// JSON, in the same field of the response. Older daemons ignore the field.
+// JSON, in the same field of the response.
 package checkup
 
 import (
@@ -64,7 +64,7 @@ func Tell(r Report, tags *kmsg.Tags) {
 	tags.Set(private.TagCheckup, value)
 }
 
-// Ask returns a daemon's report, which is empty if the daemon is too old to give one.
+// Ask returns a daemon's report, which is empty if the daemon gives none.
 func Ask(ctx context.Context, c *client.Cluster, node client.Node) (r Report, _ error) {
 	answers, err := c.AskTagged(ctx, node, private.TagCheckup, nil)
 	if err != nil {

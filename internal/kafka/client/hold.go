@@ -5,7 +5,6 @@ import (
 	"errors"
 	"math"
 	"slices"
-	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -38,8 +37,8 @@ type Hold struct {
 	Denied  bool          `json:"denied,omitempty"`
 	Fragile bool          `json:"fragile,omitempty"`
 	Joined  bool          `json:"joined,omitempty"`
-	// Unauthorized is nil without a Problem, and in the answer of release 0.8.
-	Unauthorized *bool `json:"unauthorized,omitempty"`
+	// Unauthorized says that the Problem is an authorization error of Kafka.
+	Unauthorized bool `json:"unauthorized,omitempty"`
 }
 
 // authorizationErrors are those that Kafka can give to a request about a group.
@@ -51,15 +50,7 @@ func authorizationErrors() []*kerr.Error {
 func (h *Hold) SetProblem(err error) {
 	code, _ := errors.AsType[*kerr.Error](err)
 	h.Problem = err.Error()
-	h.Unauthorized = new(slices.Contains(authorizationErrors(), code))
-}
-
-// IsUnauthorized reports whether the Problem is an authorization error of Kafka.
-func (h Hold) IsUnauthorized() bool {
-	if h.Unauthorized != nil {
-		return *h.Unauthorized
-	}
-	return slices.ContainsFunc(authorizationErrors(), func(code *kerr.Error) bool { return strings.Contains(h.Problem, code.Message) })
+	h.Unauthorized = slices.Contains(authorizationErrors(), code)
 }
 
 // KafkaMember is a member of a group in Kafka; see groupapi.KafkaMember.

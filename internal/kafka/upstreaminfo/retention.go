@@ -90,7 +90,7 @@ func AskRetention(ctx context.Context, d client.Dialer, address string) Retentio
 	case err != nil:
 		return Retention{Trouble: err.Error()}
 	case r.Retention == nil:
-		return Retention{Trouble: "daemon " + address + " has an earlier release, which does not read it"}
+		return Retention{Trouble: "daemon " + address + " has not told it"}
 	default:
 		return *r.Retention
 	}

@@ -67,7 +67,7 @@ func (l *Leaders) step(ctx context.Context) (interval time.Duration, failed bool
 		l.events.WithLabelValues("lost").Add(float64(len(next.drop)))
 		l.opts.Logger.Info("partitions in etcd are no longer led here", "partitions", next.drop)
 	}
-	err := l.markDirectory(&view)
+	var err error
 	for states := range slices.Chunk(next.take, registry.MaxNested) {
 		won := 0
 		if err == nil {
@@ -124,14 +124,6 @@ func (l *Leaders) nextPlan() (view catalog.Coordination, next plan, vacancies bo
 func (l *Leaders) registration(view *catalog.Coordination) (registry.Cond, bool) {
 	d, ok := view.Daemon(l.opts.BrokerID)
 	return registry.CreatedAt(l.opts.Root.Broker(d.ID), d.Created), ok && d.Lease == l.opts.Session.Lease() && l.opts.Session.CheckSession() == nil
-}
-
-// markDirectory keeps a program that knows only logs on disk from starting with an empty one.
-func (l *Leaders) markDirectory(view *catalog.Coordination) error {
-	if len(view.States) == 0 {
-		return nil
-	}
-	return l.opts.MarkDirectory(view.Store == registry.StoreEtcd || view.AnyInEtcd())
 }
 
 // successor returns the encoded state after s. leader may be -1.

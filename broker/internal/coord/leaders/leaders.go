@@ -58,8 +58,6 @@ type Options struct {
 	// Unfit reports whether this daemon cannot coordinate groups now, while another one can. It then
 	// leads no partition in etcd. It must not block.
 	Unfit func() bool
-	// MarkDirectory records in the data directory whether the topic uses etcd.
-	MarkDirectory func(usesEtcd bool) error
 	// Import replaces a partition's log on disk; see logs.Manager.
 	Import func(topic string, partition int32, id uuid.UUID, batches []byte) (discard func() error, err error)
 	// Piggyback, if not nil, adds other writes to those of the partitions.
@@ -195,11 +193,11 @@ func (l *Leaders) Partition(topic string, number int32) (partition.Partition, bo
 	return nil, false
 }
 
-// Daemons counts the live daemons that can lead partitions in etcd, and those that cannot.
-func (l *Leaders) Daemons() (able, tooOld int) {
+// Daemons returns the number of live daemons.
+func (l *Leaders) Daemons() int {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	return len(l.planner.view.Daemons), l.planner.view.TooOld
+	return len(l.planner.view.Daemons)
 }
 
 // Taken reports whether this daemon has taken a partition in etcd, or is moving it.

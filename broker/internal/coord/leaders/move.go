@@ -121,9 +121,6 @@ func (l *Leaders) move(ctx context.Context, p int32) (err error) {
 	} else if !registered {
 		return errors.New("the daemon is not registered")
 	}
-	if err := l.markDirectory(&view); err != nil {
-		return err
-	}
 	began := time.Now()
 	defer l.release(ctx, p)
 	var revision int64

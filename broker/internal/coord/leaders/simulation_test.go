@@ -5,10 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -329,9 +327,8 @@ func (s *simulation) checkQuiet() {
 }
 
 func (s *simulation) checkLeftovers() {
-	directories, version := 0, `"version":1`
+	directories := 0
 	if s.store == registry.StoreEtcd {
-		version = `"version":2`
 		if counts := slices.Collect(maps.Values(s.counts())); len(counts) < 3 || slices.Max(counts) > slices.Min(counts)+1 {
 			s.violated("the leads are not balanced: %v", s.counts())
 		}
@@ -339,10 +336,6 @@ func (s *simulation) checkLeftovers() {
 		s.violated("%d keys are left in etcd, such as %s", len(left), left[0].Key)
 	}
 	for id := int32(1); id <= 3; id++ {
-		identity, err := os.ReadFile(filepath.Join(s.dataDir(id), "muster.json"))
-		if !strings.Contains(string(identity), version) {
-			s.violated("daemon %d has the identity %s (%v), want %s", id, identity, err, version)
-		}
 		found, _ := filepath.Glob(filepath.Join(s.dataDir(id), "logs", "*"))
 		directories += len(found)
 	}

@@ -197,7 +197,7 @@ func (w *world) start(id int32) {
 		Store: n.link, Cluster: n.state, Session: n.session, Metrics: metrics, Logger: log})
 	n.groups.SetRouter(n.offsets)
 	n.leaders = leaders.New(leaders.Options{BrokerID: id, Topic: offsetsTopic, SessionTimeout: sessionTimeout, CommitTimeout: 5 * time.Second, Store: n.link, Piggyback: n.offsets.Piggyback,
-		Session: n.session, Coordinator: n.host, Dial: w.dial, MarkDirectory: dir.SetUsesEtcd, Import: local.Import, Metrics: metrics, Logger: log})
+		Session: n.session, Coordinator: n.host, Dial: w.dial, Import: local.Import, Metrics: metrics, Logger: log})
 	n.host.SetLeaders(n.leaders)
 	n.state.SetOtherStore(n.leaders.Partition)
 	n.server = wire.New(wire.Options{})

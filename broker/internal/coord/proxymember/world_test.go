@@ -240,7 +240,7 @@ func (w *world) startDaemon(index int) {
 	groups.SetRouter(router)
 	allGroups.OnOffsetKey = router.SawOffsetKey
 	leads := leaders.New(leaders.Options{BrokerID: id, Topic: offsetsTopic, SessionTimeout: sessionTimeout, CommitTimeout: 5 * time.Second, Store: store, Piggyback: router.Piggyback,
-		Session: session, Coordinator: hosted, Dial: dialer.DialContext, MarkDirectory: dir.SetUsesEtcd, Import: local.Import, Metrics: metrics, Logger: log})
+		Session: session, Coordinator: hosted, Dial: dialer.DialContext, Import: local.Import, Metrics: metrics, Logger: log})
 	hosted.SetLeaders(leads)
 	state.SetOtherStore(leads.Partition)
 	server := wire.New(wire.Options{Hooks: wire.Hooks{OnConnect: func(string) { router.Connected() }}})

@@ -29,8 +29,6 @@
 //   - The daemon of a partition is down. The transaction is still decided, and its other partitions
 //     get their markers. Its id stays in Prepare…, and can begin no other, until the daemon returns
 //     or the topic is deleted.
-//   - The cluster has a daemon without transactions. New producers wait until it is upgraded or
-//     stopped. The coordinator logs its broker id.
 //
 // # Differences from Kafka
 //

@@ -48,8 +48,6 @@ type Options struct {
 
 	// ProducerID returns an id that no producer has had.
 	ProducerID func(context.Context) (int64, error)
-	// MarkDirectory keeps older versions out of the data directory. It is cheap after its first success.
-	MarkDirectory func() error
 	// VerifyCluster fails if the registry has lost its keys.
 	VerifyCluster func(context.Context) error
 
@@ -148,30 +146,13 @@ func (c *Coordinator) submitUntilDone(ctx context.Context, id string, op func(*t
 }
 
 func (c *Coordinator) newProducerID(ctx context.Context) (int64, error) {
-	if err := c.markDirectory(); err != nil {
-		return 0, err
-	}
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
 	return c.opts.ProducerID(ctx)
 }
 
-func (c *Coordinator) markDirectory() error {
-	if err := c.opts.MarkDirectory(); err != nil {
-		return fmt.Errorf("%w: raise the version of the data directory: %w", kerr.KafkaStorageError, err)
-	}
-	return nil
-}
-
-// Init implements api.Transactions. Clients retry while the cluster has an older daemon, which
-// would ignore pending offsets and could take no markers.
+// Init implements api.Transactions.
 func (c *Coordinator) Init(ctx context.Context, req txn.InitRequest) txn.Reply {
-	for _, b := range c.opts.Cluster.Snapshot().Brokers {
-		if b.Format < registry.FormatTransactions {
-			c.warn("transactions are refused until all daemons are upgraded", req.ID, "broker", b.ID)
-			return txn.Reply{Err: kerr.CoordinatorNotAvailable}
-		}
-	}
 	return c.submitUntilDone(ctx, req.ID, func(m *txn.Machine, unusedID int64, now time.Time) (txn.Reply, coordinator.Result) {
 		return m.Init(req, unusedID, now)
 	})
@@ -196,9 +177,6 @@ func (c *Coordinator) Verify(ctx context.Context, req txn.AddRequest) txn.Reply 
 		if errors.Is(reply.Err, errNoAnswer) && ctx.Err() == nil { // the producer is only told to retry
 			c.warn("cannot verify a write with its transaction's coordinator", req.ID, "broker", to.ID, "error", reply.Err)
 		}
-	}
-	if reply.Err == nil {
-		reply.Err = c.markDirectory()
 	}
 	return reply
 }

@@ -236,9 +236,6 @@ func (c *Coordinator) appendMarker(m partition.Marker, to txn.Partition) (wait f
 	if !ok {
 		return nil, kerr.UnsupportedForMessageFormat
 	}
-	if err := c.markDirectory(); err != nil {
-		return nil, err
-	}
 	next, err := log.AppendMarker(m)
 	deadline := time.Now().Add(syncWait)
 	return func(ctx context.Context) error {

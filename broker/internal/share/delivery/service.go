@@ -50,8 +50,6 @@ type Options struct {
 
 	// CheckSession fails while the daemon must not write to the registry.
 	CheckSession func() error
-	// MarkDirectory keeps older versions out of the data directory. It is cheap after its first success.
-	MarkDirectory func() error
 
 	Store   registry.Store
 	Root    registry.Root

@@ -28,14 +28,6 @@ func (s *Service) Admit() error {
 	if topic, exists := snap.Topics.Get(registry.ShareStateTopic); exists && !topic.Internal {
 		return fmt.Errorf("share groups need the name %s, which an ordinary topic has; delete that topic: %w", topic.Name, kerr.InvalidRequest)
 	}
-	for _, b := range snap.Brokers {
-		if b.Format < registry.FormatShareGroups {
-			return fmt.Errorf("share groups are refused until broker %d is upgraded: %w", b.ID, kerr.CoordinatorNotAvailable)
-		}
-	}
-	if err := s.opts.MarkDirectory(); err != nil {
-		return fmt.Errorf("%w: raise the version of the data directory: %w", kerr.CoordinatorNotAvailable, err)
-	}
 	return nil
 }
 

@@ -16,7 +16,6 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/broker/internal/upstream"
-	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/kafka/private"
 )
 
@@ -45,8 +44,8 @@ type Options struct {
 	Subscribed func(ctx context.Context, group string) ([]string, error)
 	// CopyLast returns nil when Kafka has copies of all that a group has committed to the registry before the call.
 	CopyLast func(ctx context.Context, group string) error
-	// Misreaders returns the daemons that would misread the newer marks.
-	Misreaders func(context.Context) (daemons.Misreaders, error)
+	// AllReadTopicMarks is daemons.AllReadTopicMarks.
+	AllReadTopicMarks func(context.Context) (bool, error)
 
 	Timeout time.Duration // of a request
 	Metrics prometheus.Registerer
@@ -62,11 +61,7 @@ type Holds struct {
 	rejoins chan struct{} // likewise; they may wait long, and must not delay the joins
 	session atomic.Int64  // the session timeout that Kafka has last accepted, or zero
 
-	encodes     atomic.Bool // see EncodesMarks
-	marksEpochs atomic.Bool // all daemons are known to read private.EpochMark
-	marksTopics atomic.Bool // they also read it with a topic's id
-	plainNotice sync.Once   // logs why marks are not encoded yet
-	epochNotice sync.Once
+	marksTopics atomic.Bool // all daemons are known to read private.EpochMark with a topic's id
 
 	ctx     context.Context // of the actions
 	cancel  context.CancelFunc

@@ -11,48 +11,23 @@ import (
 	"github.com/muster-io/muster/broker/internal/upstream"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/retrylog"
-	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/private"
 )
 
-// A daemon reads both forms of a mark; see package private. It writes the plain form while the cluster has
-// a daemon that would take an encoded copy for a commit. Once it has begun to encode marks it does not go
-// back, because Kafka has such marks by then. In the same way it puts leader epochs into marks only once
-// no daemon would take such an offset for one that expires, and likewise the ids of topics.
+// A daemon reads both forms of a mark, and writes the encoded one; see package private. It puts the ids of topics
+// into marks only once no daemon of Muster 0.9 is left, which would take such an offset for one that expires.
 
-// upgradePause is how often a daemon that writes plain marks looks whether the others have been upgraded.
+// upgradePause is how often a daemon looks whether the others have been upgraded.
 const upgradePause = time.Second
 
-// EncodesMarks reports whether all daemons are known to read encoded marks, so that this one writes them.
-func (h *Holds) EncodesMarks() bool { return h.encodes.Load() }
-
-// ChooseMarks looks whether this daemon may encode marks. Call it after the daemon has enrolled, and before
+// ChooseMarks looks whether this daemon's marks may name topics. Call it after the daemon has enrolled, and before
 // it serves clients. If the answer is no, Run keeps looking.
 func (h *Holds) ChooseMarks(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, h.opts.Timeout)
 	defer cancel()
-	earlier, err := h.opts.Misreaders(ctx)
-	h.opts.Kafka.NoteAttempt(retrylog.Work("checking whether all daemons read encoded marks"), err)
-	if err != nil {
-		return
-	}
-	if len(earlier.Encoded) > 0 {
-		h.plainNotice.Do(func() {
-			h.opts.Logger.Info("offsets in Kafka get plain marks until these daemons are upgraded or forgotten; Kafka Streams up to 3.1 fails on such marks",
-				"daemons", safetext.Ranges(earlier.Encoded))
-		})
-		return
-	}
-	h.encodes.Store(true)
-	if len(earlier.Epoch) > 0 {
-		h.epochNotice.Do(func() {
-			h.opts.Logger.Info("Muster's consumers store no leader epochs in Kafka until these daemons are upgraded or forgotten",
-				"daemons", safetext.Ranges(earlier.Epoch))
-		})
-		return
-	}
-	h.marksEpochs.Store(true)
-	if len(earlier.Topic) == 0 {
+	allRead, err := h.opts.AllReadTopicMarks(ctx)
+	h.opts.Kafka.NoteAttempt(retrylog.Work("checking whether all daemons read marks that name a topic"), err)
+	if err == nil && allRead {
 		h.marksTopics.Store(true)
 	}
 }
@@ -63,17 +38,9 @@ func (h *Holds) awaitUpgrade(ctx context.Context) {
 	}
 }
 
-// inCurrentForm returns a plain mark in the form that this daemon writes.
-func (h *Holds) inCurrentForm(plain string) string {
-	if h.EncodesMarks() {
-		return private.EncodeMark(plain)
-	}
-	return plain
-}
-
 // CopyMark returns the metadata of a copy of an offset.
 func (h *Holds) CopyMark(offset int64) string {
-	return h.inCurrentForm(private.CopyMark(h.opts.ClusterID(), offset))
+	return private.EncodeMark(private.CopyMark(h.opts.ClusterID(), offset))
 }
 
 // withMarks returns a copy of a request in which each offset has metadata.
@@ -99,14 +66,14 @@ func (h *Holds) markOf(p kmsg.OffsetCommitRequestTopicPartition, topicID uuid.UU
 	plain, _, imported := private.CutEpoch(*p.Metadata)
 	lastingMark := private.LastingMark(p.Offset)
 	wantsMark := *p.Metadata == "" || *p.Metadata == lastingMark || imported && plain == lastingMark
-	hasEpoch := p.LeaderEpoch >= 0 && h.marksEpochs.Load()
+	hasEpoch := p.LeaderEpoch >= 0
 	switch {
 	case wantsMark && hasEpoch:
-		return h.inCurrentForm(private.EpochMark(p.Offset, p.LeaderEpoch, topicID))
+		return private.EncodeMark(private.EpochMark(p.Offset, p.LeaderEpoch, topicID))
 	case wantsMark:
-		return h.inCurrentForm(lastingMark)
+		return private.EncodeMark(lastingMark)
 	case hasEpoch && topicID != uuid.Nil && h.isCopy(Offset{Offset: p.Offset, Metadata: plain}):
-		return h.inCurrentForm(private.AddEpoch(plain, p.LeaderEpoch, topicID))
+		return private.EncodeMark(private.AddEpoch(plain, p.LeaderEpoch, topicID))
 	}
 	return *p.Metadata
 }

@@ -10,17 +10,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/internal/upstream"
-	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
 
-func TestMarkCarriesTheEpochOnceAllDaemonsReadIt(t *testing.T) {
-	log, misreaders := slog.New(slog.DiscardHandler), daemons.Misreaders{Epoch: []int32{2}, Topic: []int32{2}}
+func TestMarkNamesTheTopicOnceAllDaemonsReadThat(t *testing.T) {
+	log, allRead := slog.New(slog.DiscardHandler), false
 	h := &Holds{opts: Options{
-		Kafka:      upstream.New(upstream.Options{Metrics: prometheus.NewRegistry(), Logger: log}),
-		Misreaders: func(context.Context) (daemons.Misreaders, error) { return misreaders, nil },
-		Logger:     log,
+		Kafka:             upstream.New(upstream.Options{Metrics: prometheus.NewRegistry(), Logger: log}),
+		AllReadTopicMarks: func(context.Context) (bool, error) { return allRead, nil },
+		Logger:            log,
 	}}
 	id := uuid.UUID{1}
 	routes := routesOf(id, 5)
@@ -36,15 +35,11 @@ func TestMarkCarriesTheEpochOnceAllDaemonsReadIt(t *testing.T) {
 		}
 	}
 	h.ChooseMarks(t.Context())
-	want("", 3, "muster:50", -1)
-
-	misreaders.Epoch = nil
-	h.ChooseMarks(t.Context())
 	want("", 0, "muster:50@0", 0)
 	want("", -1, "muster:50", -1)
 	want(private.EncodeMark(private.EpochMark(50, 9, uuid.Nil)), -1, "muster:50", -1) // an import from another Kafka
 
-	misreaders.Topic = nil
+	allRead = true
 	h.ChooseMarks(t.Context())
 	want("", 3, private.EpochMark(50, 3, id), 3)
 	want(private.EncodeMark(private.EpochMark(50, 9, uuid.UUID{2})), -1, "muster:50", -1)
@@ -76,8 +71,6 @@ func TestMirroredMarkGivesNoEpoch(t *testing.T) {
 
 func TestCopyCarriesTheEpochOnceAllDaemonsReadIt(t *testing.T) {
 	h, id := &Holds{opts: Options{ClusterID: func() string { return "c" }}}, uuid.UUID{1}
-	h.encodes.Store(true)
-	h.marksEpochs.Store(true)
 	for topicID, want := range map[uuid.UUID]int32{uuid.Nil: -1, id: 3} {
 		stored := h.markOf(kmsg.OffsetCommitRequestTopicPartition{Offset: 50, LeaderEpoch: 3, Metadata: new(h.CopyMark(50))}, topicID)
 		o := h.readMark(markedOffset(id, stored), routesOf(id, 5))

@@ -123,9 +123,8 @@ func subjectOf(scopes []placement.Scope) string {
 	return strings.Join(names, " ")
 }
 
-// drain decides the drain of a member or of a host. older has the daemons that know no drains. Such a
-// daemon takes a topic with only drained members for one that the group has given up.
-func (g *group) drain(d placement.Drain, older []int32) (change, error) {
+// drain decides the drain of a member or of a host.
+func (g *group) drain(d placement.Drain) (change, error) {
 	c := change{record: g.record, event: history.Drained, subject: d.Subject()}
 	concerned := func(m member) bool { return isSubject(d, m) }
 	for _, m := range g.members {
@@ -150,9 +149,6 @@ func (g *group) drain(d placement.Drain, older []int32) (change, error) {
 	}
 	if err := g.refuseDisobedient(concerned); err != nil {
 		return c, err
-	}
-	if len(older) > 0 {
-		return c, fmt.Errorf("the daemons with the ids %v run an earlier release, which could expire the offsets of a drained member's topics: upgrade them first", older)
 	}
 	c.record = g.record.WithDrain(d)
 	if orphans := g.orphanedTopics(c.record, concerned); len(orphans) > 0 {

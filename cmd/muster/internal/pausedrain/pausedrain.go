@@ -11,7 +11,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"reflect"
 	"slices"
 	"time"
@@ -78,10 +77,6 @@ func (s Steerer) Resume(ctx context.Context, name string, scopes []placement.Sco
 func (s Steerer) Drain(ctx context.Context, names []string, d placement.Drain, undo bool) ([]Result, error) {
 	all := len(names) == 0
 	t, err := s.readTopics(ctx)
-	var older []int32
-	if err == nil {
-		older, err = s.olderDaemons(ctx)
-	}
 	if err == nil && all {
 		names, err = s.listGroups(ctx)
 	}
@@ -93,7 +88,7 @@ func (s Steerer) Drain(ctx context.Context, names []string, d placement.Drain, u
 		if err := s.refuseForeign(ctx, g); err != nil {
 			return change{}, err
 		}
-		return g.drain(d, older)
+		return g.drain(d)
 	}
 	if undo {
 		verb, decide = "end the drain in", func(g *group) (change, error) { return g.undrain(d) }
@@ -125,13 +120,6 @@ func (s Steerer) Drain(ctx context.Context, names []string, d placement.Drain, u
 		errs[i] = r.fail(verb, errs[i])
 	}
 	return results, errors.Join(errs...)
-}
-
-// olderDaemons returns the ids of the live daemons that know no drains.
-func (s Steerer) olderDaemons(ctx context.Context) ([]int32, error) {
-	live, _, err := registry.LiveBrokers(ctx, s.Store, s.Root)
-	maps.DeleteFunc(live, func(_ int32, b registry.BrokerRecord) bool { return b.Format >= placement.Format })
-	return slices.Sorted(maps.Keys(live)), err
 }
 
 // endLateReservations ends the reservations of members that have stopped just as they were drained.

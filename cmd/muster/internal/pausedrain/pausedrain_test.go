@@ -202,7 +202,6 @@ func TestDrainEndsEvenTheLastReservation(t *testing.T) {
 	inScene(t, func(s scene) {
 		g := s.Root.Group("g")
 		s.put(g.Storage("a"), `{"version":1,"offsets":"registry"}`, s.join("g", "a", "t", reserved))
-		s.put(s.Root.Broker(1), `{"version":1,"host":"h","port":1,"format":4}`, 0)
 		r, err := s.Drain(s.Context(), []string{"g"}, placement.Drain{Member: "a"}, false)
 		if err != nil || !strings.Contains(fmt.Sprint(r[0].Notices), "a is not drained") {
 			s.Errorf("%+v, %v", r, err)
@@ -224,18 +223,6 @@ func TestDrainWaitsForOwnerKeysOfAMemberWithoutRegistration(t *testing.T) {
 		time.AfterFunc(time.Second, func() { _, _ = s.Store.Txn(s.Context(), registry.Txn{Then: []registry.Op{registry.Delete(g.ID("a"))}}) })
 		s.Wait = time.Minute
 		s.refused(s.drain("g", placement.Drain{Member: "a"}), "after 1m0s a still owns t:0")
-	})
-}
-
-// A daemon of an earlier release would let the offsets of a topic with only drained members expire.
-func TestDrainNeedsCurrentDaemons(t *testing.T) {
-	inScene(t, func(s scene) {
-		s.join("g", "a", "t", current)
-		s.join("g", "b", "t", current)
-		s.put(s.Root.Broker(7), `{"version":1,"host":"h","port":1,"format":4}`, 0)
-		s.refused(s.drain("g", placement.Drain{Member: "a"}), "[7] run an earlier release")
-		s.put(s.Root.Broker(7), fmt.Sprintf(`{"version":1,"host":"h","port":1,"format":%d}`, placement.Format), 0)
-		s.must(s.drain("g", placement.Drain{Member: "a"}))
 	})
 }
 

@@ -28,7 +28,7 @@ func Creator(cl *connect.Client) func(context.Context, string, int32) error {
 // SuitsEtcdStore reports whether a new offsets topic belongs in etcd. If etcd has two members,
 // the loss of either would stop all groups.
 func SuitsEtcdStore(ctx context.Context, cl *connect.Client, brokers map[int32]registry.BrokerRecord) bool {
-	if len(brokers) < 2 || len(registry.OldBrokers(brokers)) > 0 {
+	if len(brokers) < 2 {
 		return false
 	}
 	members, _ := cl.Store.Members(ctx) // an etcd that hides them is external, and has no daemon inside
