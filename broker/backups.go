@@ -14,7 +14,7 @@ const minBackupInterval, maxBackupInterval = time.Second, 365 * 24 * time.Hour
 
 func (c *Config) backupSettings() []Setting {
 	return []Setting{
-		{Flag: "backup-interval", field: &c.BackupInterval, Default: time.Hour, flagDefault: true, validate: c.checkBackupInterval,
+		{Flag: "backup-interval", field: &c.BackupInterval, Default: time.Hour, validate: c.checkBackupInterval,
 			Help: "time between the backups of the embedded etcd's registry; 0 turns them off"},
 		{Flag: "backup-keep", field: &c.BackupKeep, Default: 24, min: 1, max: 10_000,
 			Help: "number of backups to keep, as far as they fit into a tenth of the disk"},

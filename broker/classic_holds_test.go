@@ -21,7 +21,10 @@ const (
 	classicInterval = 3 * time.Second
 )
 
-var holdingClassic = Config{GroupConsumerHeartbeatHold: 5 * time.Second, GroupInitialRebalanceDelay: time.Second}
+var holdingClassic = configWith(func(c *Config) {
+	c.GroupConsumerHeartbeatHold = 5 * time.Second
+	c.GroupInitialRebalanceDelay = time.Second
+})
 
 // A classicClient is like a groupClient, with the classic protocol. Its epoch is the generation.
 type classicClient struct {
@@ -134,7 +137,7 @@ func TestClassicHoldSuitsTheClient(t *testing.T) {
 }
 
 func TestZeroHoldsNoClassicMember(t *testing.T) {
-	withGroups(t, Config{}, func(t *testing.T, br scenario.Broker, _ *groupClient) {
+	withGroups(t, DefaultConfig(), func(t *testing.T, br scenario.Broker, _ *groupClient) {
 		a := newClassicClient(t, br, "a", javaClient, "range")
 		formGroup(a)
 		a.sendBeat()

@@ -20,7 +20,7 @@ import (
 	"github.com/muster-io/muster/registry/etcdclient"
 )
 
-// Config holds the settings of a daemon. The comment of a field names its flag. The environment
+// Config holds the settings of a daemon; [DefaultConfig] has their defaults. The comment of a field names its flag. The environment
 // variable is MUSTER_ followed by the flag's name in capitals.
 type Config struct {
 	// ID is --broker-id, which no other live daemon may have. The data directory
@@ -103,8 +103,8 @@ type Config struct {
 	// offsets of groups. Empty means that the daemon stores them itself.
 	Kafka            []string
 	KafkaTopics      string // --kafka-topics, a regular expression for whole names; empty means all
-	KafkaLanes       int    // --kafka-lanes; zero means 32
-	KafkaBuffer      int64  // --kafka-buffer, in bytes; zero means 128 MiB
+	KafkaLanes       int    // --kafka-lanes
+	KafkaBuffer      int64  // --kafka-buffer, in bytes
 	KafkaCredentials KafkaCredentials
 
 	// Etcd is an existing cluster to use: --etcd-external and the flags of a client.
@@ -128,9 +128,9 @@ type Config struct {
 	Insecure bool
 
 	// BackupInterval is --backup-interval: how often a daemon with an embedded etcd backs up the
-	// registry. Zero means never, although the flag's default is an hour.
+	// registry. Zero means never.
 	BackupInterval time.Duration
-	BackupKeep     int    // --backup-keep; zero means 24
+	BackupKeep     int    // --backup-keep
 	BackupDir      string // --backup-dir; empty means "backups" in DataDir
 
 	Root registry.Root // --registry-root; see [registry.Root.Check]
@@ -138,43 +138,43 @@ type Config struct {
 	// an external etcd that has the keys of other programs.
 	ExplicitRoot bool
 
-	SessionTimeout time.Duration // --session-timeout; zero means 6 s
+	SessionTimeout time.Duration // --session-timeout
 
 	AutoCreateTopics bool  // --auto-create-topics
-	NumPartitions    int32 // --num-partitions of a topic that is created automatically; zero means 1
+	NumPartitions    int32 // --num-partitions of a topic that is created automatically
 	SegmentBytes     int64 // --segment-bytes, short for segment.bytes in TopicConfig
 	// TopicConfig is --topic-config: the settings of topics that do not set them
 	// themselves, by their names. registry.ValidateTopicDefaults says which can be given.
 	TopicConfig map[string]string
 
 	// RetentionCheck is --log-retention-check-interval-ms: how often old segments are looked
-	// for. Zero means 5 minutes.
+	// for.
 	RetentionCheck time.Duration
 
-	// Offsets of groups; zero means the default.
+	// Offsets of groups.
 	OffsetsTopicPartitions int32         // --offsets-topic-num-partitions of __consumer_offsets when it is created; 50
 	OffsetsRetention       time.Duration // --offsets-retention-minutes; no offset expires by age
 	OffsetsRetentionCheck  time.Duration // --offsets-retention-check-interval-ms; 10 minutes
 	OffsetMetadataMaxBytes int           // --offset-metadata-max-bytes, in units of UTF-16; 4096
 	OffsetsCommitTimeout   time.Duration // --offsets-commit-timeout-ms; 5 s
 
-	// Transactions; zero means the default.
+	// Transactions.
 	TransactionMaxTimeout     time.Duration // --transaction-max-timeout-ms; 15 minutes
 	TransactionalIDExpiration time.Duration // --transactional-id-expiration-ms; 7 days
 	TransactionMaxMemoryBytes int64         // --transaction-max-memory-bytes; the default of GroupMaxMemoryBytes
 
-	// Classic groups; zero means the default.
+	// Classic groups.
 	GroupMaxSize               int32         // --group-max-size, in members; 2147483647
 	GroupMinSessionTimeout     time.Duration // --group-min-session-timeout-ms; 6 s
 	GroupMaxSessionTimeout     time.Duration // --group-max-session-timeout-ms; 30 minutes
-	GroupInitialRebalanceDelay time.Duration // --group-initial-rebalance-delay-ms; 3 s; negative for no delay
+	GroupInitialRebalanceDelay time.Duration // --group-initial-rebalance-delay-ms; 3 s
 	GroupMaxMemoryBytes        int64         // --group-max-memory-bytes, for all Kafka groups together; 512 MiB, or a quarter of Go's memory limit if that is less
 
 	// GroupDisconnectGrace is --group-disconnect-grace-ms: how late the next heartbeat of a dynamic
 	// member may be once it has closed its connection. Zero waits for the session timeout.
 	GroupDisconnectGrace time.Duration
 
-	// Consumer-protocol groups (group.protocol=consumer); zero means the default. A group may set its own
+	// Consumer-protocol groups (group.protocol=consumer). A group may set its own
 	// session timeout, heartbeat interval and assignment interval between Min and Max.
 	GroupConsumerSessionTimeout        time.Duration // --group-consumer-session-timeout-ms; 45 s
 	GroupConsumerMinSessionTimeout     time.Duration // --group-consumer-min-session-timeout-ms; 45 s
@@ -182,30 +182,30 @@ type Config struct {
 	GroupConsumerHeartbeatInterval     time.Duration // --group-consumer-heartbeat-interval-ms; 5 s
 	GroupConsumerMinHeartbeatInterval  time.Duration // --group-consumer-min-heartbeat-interval-ms; 5 s
 	GroupConsumerMaxHeartbeatInterval  time.Duration // --group-consumer-max-heartbeat-interval-ms; 15 s
-	GroupConsumerAssignmentInterval    time.Duration // --group-consumer-assignment-interval-ms; 1 s; negative for 0
+	GroupConsumerAssignmentInterval    time.Duration // --group-consumer-assignment-interval-ms; 1 s
 	GroupConsumerMinAssignmentInterval time.Duration // --group-consumer-min-assignment-interval-ms; 0
-	GroupConsumerMaxAssignmentInterval time.Duration // --group-consumer-max-assignment-interval-ms; 15 s; negative for 0
+	GroupConsumerMaxAssignmentInterval time.Duration // --group-consumer-max-assignment-interval-ms; 15 s
 	GroupConsumerMaxSize               int32         // --group-consumer-max-size, in members; 2147483647
 	GroupConsumerAssignors             []string      // --group-consumer-assignors, the default first; uniform and range
 	GroupConsumerMigrationPolicy       string        // --group-consumer-migration-policy; bidirectional
 	// GroupConsumerHeartbeatHold is --group-consumer-heartbeat-hold-ms: how long a heartbeat may
-	// wait for news, in classic groups too. Zero answers at once, although the flag's default is 5 s.
+	// wait for news, in classic groups too. Zero answers at once.
 	GroupConsumerHeartbeatHold time.Duration
 	// GroupConsumerRebalanceHeartbeatInterval is --group-consumer-rebalance-heartbeat-interval-ms:
-	// the shortest heartbeat interval while a group rebalances. Zero means a tenth of
-	// GroupConsumerAssignmentInterval. Negative keeps the usual interval, as Kafka does.
+	// the shortest heartbeat interval while a group rebalances. By default it is a tenth of
+	// GroupConsumerAssignmentInterval. Zero keeps the usual interval, as Kafka does.
 	GroupConsumerRebalanceHeartbeatInterval time.Duration
 
-	// Share groups; zero means the default. A group may set its own values between Min and Max.
+	// Share groups. A group may set its own values between Min and Max.
 	GroupShareSessionTimeout             time.Duration // --group-share-session-timeout-ms; 45 s
 	GroupShareMinSessionTimeout          time.Duration // --group-share-min-session-timeout-ms; 45 s
 	GroupShareMaxSessionTimeout          time.Duration // --group-share-max-session-timeout-ms; 60 s
 	GroupShareHeartbeatInterval          time.Duration // --group-share-heartbeat-interval-ms; 5 s
 	GroupShareMinHeartbeatInterval       time.Duration // --group-share-min-heartbeat-interval-ms; 5 s
 	GroupShareMaxHeartbeatInterval       time.Duration // --group-share-max-heartbeat-interval-ms; 15 s
-	GroupShareAssignmentInterval         time.Duration // --group-share-assignment-interval-ms; 1 s; negative for 0
+	GroupShareAssignmentInterval         time.Duration // --group-share-assignment-interval-ms; 1 s
 	GroupShareMinAssignmentInterval      time.Duration // --group-share-min-assignment-interval-ms; 0
-	GroupShareMaxAssignmentInterval      time.Duration // --group-share-max-assignment-interval-ms; 15 s; negative for 0
+	GroupShareMaxAssignmentInterval      time.Duration // --group-share-max-assignment-interval-ms; 15 s
 	GroupShareRecordLockDuration         time.Duration // --group-share-record-lock-duration-ms; 30 s
 	GroupShareMinRecordLockDuration      time.Duration // --group-share-min-record-lock-duration-ms; 15 s
 	GroupShareMaxRecordLockDuration      time.Duration // --group-share-max-record-lock-duration-ms; 60 s
@@ -217,8 +217,7 @@ type Config struct {
 	GroupShareMaxPartitionMaxRecordLocks int32         // --group-share-max-partition-max-record-locks; 4000
 	GroupShareMaxSize                    int32         // --group-share-max-size, in members; 2147483647
 	GroupShareMaxShareSessions           int32         // --group-share-max-share-sessions; 2147483647
-	// DeadLetterTopicPrefix is --errors-deadletterqueue-topic-name-prefix. The flag's default is "dlq.".
-	// Empty allows any name.
+	// DeadLetterTopicPrefix is --errors-deadletterqueue-topic-name-prefix. Empty allows any name.
 	DeadLetterTopicPrefix string
 
 	// Waiting, if set, is called several times a minute while Start waits for the end of an
@@ -245,7 +244,7 @@ type address struct {
 	port int32
 }
 
-// check fills in defaults and validates c. It returns the address to listen on and the one to
+// check works out the derived defaults, and validates c. It returns the address to listen on and the one to
 // advertise, whose port is 0 if the listener's is to be used.
 func (c *Config) check() (listen, advertise address, err error) {
 	c.Listen = cmp.Or(c.Listen, defaultListen)

@@ -13,7 +13,10 @@ func TestGroupMemoryFollowsTheMemoryLimit(t *testing.T) {
 		{8 << 30, 0, 512 << 20},
 	} {
 		debug.SetMemoryLimit(tt.process)
-		cfg := Config{DataDir: "d", GroupMaxMemoryBytes: tt.given}
+		cfg := configWith(func(c *Config) {
+			c.DataDir = "d"
+			c.GroupMaxMemoryBytes = tt.given
+		})
 		if err := cfg.checkSettings(); err != nil || cfg.GroupMaxMemoryBytes != tt.want {
 			t.Errorf("%+v: got %d, %v", tt, cfg.GroupMaxMemoryBytes, err)
 		}

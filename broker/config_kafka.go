@@ -43,8 +43,6 @@ func (c *Config) kafkaSettings(listen, advertise, logDir string) []api.Setting {
 func (s Setting) describe() api.Setting {
 	kind, value, standard := kmsg.ConfigTypeString, fmt.Sprint(s.currentValue()), fmt.Sprint(s.defaultValue())
 	switch v := s.currentValue().(type) {
-	case string:
-		standard = s.Default.(string)
 	case bool:
 		kind = kmsg.ConfigTypeBoolean
 	case []string:
@@ -57,9 +55,7 @@ func (s Setting) describe() api.Setting {
 		if s.unsetInKafka != 0 {
 			value, standard = fmt.Sprint(cmp.Or(v, s.unsetInKafka)), fmt.Sprint(s.unsetInKafka)
 		}
-		if s.flagDefault && s.unit != 0 {
-			standard = fmt.Sprint(s.Default)
-		} else if s.flagDefault { // an id has no default
+		if s.noDefaultInKafka {
 			standard = ""
 		}
 	}

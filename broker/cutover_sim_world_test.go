@@ -392,8 +392,16 @@ func (e *estate) start(n int) {
 	d.ln.port, d.ln.zooKeeper = n+1, newPipeListener()
 	d.ln.dialPeer = func(ctx context.Context, address string) (net.Conn, error) { return d.powered(e.dial(ctx, address)) }
 	e.daemons[n].Store(d)
-	cfg := Config{ID: int32(n + 1), DataDir: e.dirs[n], FS: storage.NewMemFS(), Kafka: []string{kafkaAddress}, ZooKeeperListen: "127.0.0.1:101",
-		ZooKeeperFrom: NoOldZooKeeper, OffsetsTopicPartitions: 2, Logger: e.log}
+	cfg := configWith(func(c *Config) {
+		c.ID = int32(n + 1)
+		c.DataDir = e.dirs[n]
+		c.FS = storage.NewMemFS()
+		c.Kafka = []string{kafkaAddress}
+		c.ZooKeeperListen = "127.0.0.1:101"
+		c.ZooKeeperFrom = NoOldZooKeeper
+		c.OffsetsTopicPartitions = 2
+		c.Logger = e.log
+	})
 	if e.flag {
 		cfg.ZooKeeperFrom = oldAddress
 	}

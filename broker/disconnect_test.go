@@ -102,7 +102,10 @@ func (f flock) disturb(t *testing.T, event int, random *rand.Rand) {
 }
 
 func TestOnlyAMemberThatHangsUpAloneIsRemoved(t *testing.T) {
-	cfg := Config{GroupDisconnectGrace: disconnectGrace, GroupConsumerRebalanceHeartbeatInterval: -1}
+	cfg := configWith(func(c *Config) {
+		c.GroupDisconnectGrace = disconnectGrace
+		c.GroupConsumerRebalanceHeartbeatInterval = 0
+	})
 	random := rand.New(rand.NewPCG(soak.Seed(t), 0))
 	for round := range soak.Rounds(3, 150) {
 		withGroups(t, cfg, func(t *testing.T, br scenario.Broker, admin *groupClient) {
@@ -133,7 +136,7 @@ func TestLoneMemberThatHangsUpStaysUntilAnotherJoins(t *testing.T) {
 		err     error
 		members int
 	}{"1500": {nil, 1}, "0": {nil, 2}, "-1": {kerr.InvalidConfig, 2}} {
-		withGroups(t, Config{}, func(t *testing.T, br scenario.Broker, admin *groupClient) {
+		withGroups(t, DefaultConfig(), func(t *testing.T, br scenario.Broker, admin *groupClient) {
 			resp := admin.ask(&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeGroupConfig,
 				ResourceName: "g", Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "disconnect.grace.ms", Value: &value}}}}})
 			err := kerr.ErrorForCode(resp.(*kmsg.IncrementalAlterConfigsResponse).Resources[0].ErrorCode)

@@ -8,7 +8,6 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcdclient"
 	"github.com/muster-io/muster/registry/registrytest"
 )
 
@@ -27,12 +26,11 @@ func ExampleStart() {
 	}
 	defer os.RemoveAll(dir)
 
-	d, err := broker.Start(ctx, broker.Config{
-		ID:      1,
-		DataDir: dir,
-		Listen:  "127.0.0.1:0", // Kafka clients connect to d.Address()
-		Etcd:    etcdclient.Options{Endpoints: []string{store.Endpoint}},
-	})
+	cfg := broker.DefaultConfig()
+	cfg.DataDir = dir
+	cfg.Listen = "127.0.0.1:0" // Kafka clients connect to d.Address()
+	cfg.Etcd.Endpoints = []string{store.Endpoint}
+	d, err := broker.Start(ctx, cfg)
 	if err != nil {
 		log.Fatal(err)
 	}

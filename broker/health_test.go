@@ -21,7 +21,11 @@ import (
 func assembled(t *testing.T, st registry.Store, ttl time.Duration) *Daemon {
 	t.Helper()
 	d := &Daemon{log: slog.New(slog.DiscardHandler), failed: make(chan error, 1), advertise: address{"localhost", 9092}}
-	d.cfg = Config{ID: 1, SessionTimeout: ttl, DataDir: t.TempDir(), Listen: "localhost:9092"}
+	d.cfg = configWith(func(c *Config) {
+		c.SessionTimeout = ttl
+		c.DataDir = t.TempDir()
+		c.Listen = "localhost:9092"
+	})
 	d.ctx, d.cancel = context.WithCancel(context.Background())
 	_, _, err := d.cfg.check()
 	if err == nil {

@@ -40,7 +40,12 @@ func TestInnerAddressSetting(t *testing.T) {
 		"0.0.0.0:7": "invalid setting: --inner-address 0.0.0.0:7: no daemon can connect there",
 		"node-a:0":  "invalid setting: --inner-address node-a:0: no daemon can connect there",
 	} {
-		d := &Daemon{listener: ln, cfg: Config{DataDir: t.TempDir(), Listen: "127.0.0.1:0", Advertise: "proxy:1", InnerAddress: given}}
+		d := &Daemon{listener: ln, cfg: configWith(func(c *Config) {
+			c.DataDir = t.TempDir()
+			c.Listen = "127.0.0.1:0"
+			c.Advertise = "proxy:1"
+			c.InnerAddress = given
+		})}
 		_, d.advertise, err = d.cfg.check()
 		got := d.innerAddress()
 		if err != nil {

@@ -20,10 +20,10 @@ func TestOpenPortIsWarnedOfOnce(t *testing.T) {
 	}{
 		{&Daemon{listener: newPipeListener()}, ""},
 		{&Daemon{listener: open}, "Kafka port is open"},
-		{&Daemon{listener: open, cfg: Config{ACLs: "log"}}, "Kafka port is open"},
-		{&Daemon{listener: open, cfg: Config{ACLs: "enforce"}}, ""},
-		{&Daemon{listener: open, cfg: Config{ListenAllow: make([]netip.Prefix, 1)}}, ""},
-		{&Daemon{listener: open, http: open, cfg: Config{ACLs: "enforce"}}, "--http is open"},
+		{&Daemon{listener: open, cfg: configWith(func(c *Config) { c.ACLs = "log" })}, "Kafka port is open"},
+		{&Daemon{listener: open, cfg: configWith(func(c *Config) { c.ACLs = "enforce" })}, ""},
+		{&Daemon{listener: open, cfg: configWith(func(c *Config) { c.ListenAllow = make([]netip.Prefix, 1) })}, ""},
+		{&Daemon{listener: open, http: open, cfg: configWith(func(c *Config) { c.ACLs = "enforce" })}, "--http is open"},
 	} {
 		var log strings.Builder
 		c.d.log = slog.New(slog.NewTextHandler(&log, nil))
@@ -35,7 +35,11 @@ func TestOpenPortIsWarnedOfOnce(t *testing.T) {
 }
 
 func TestWildcardListenerTakesTheAdvertisedHost(t *testing.T) {
-	c := Config{Advertise: "node1:9092", Listeners: []string{"a=SSL://:1", "b=SSL://[::]:2", "c=SSL://10.0.0.1:3"}, ListenerAdvertise: []string{"B=outer:4"}}
+	c := configWith(func(c *Config) {
+		c.Advertise = "node1:9092"
+		c.Listeners = []string{"a=SSL://:1", "b=SSL://[::]:2", "c=SSL://10.0.0.1:3"}
+		c.ListenerAdvertise = []string{"B=outer:4"}
+	})
 	all, err := c.parseListeners()
 	if err != nil {
 		t.Fatal(err)

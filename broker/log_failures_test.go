@@ -60,7 +60,11 @@ func TestWorkOnALogThatKeepsFailingIsReported(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				var log locked.Buffer
 				var faulty atomic.Bool
-				cfg := Config{DataDir: dir, OffsetsTopicPartitions: 1, Logger: slog.New(slog.NewTextHandler(&log, nil))}
+				cfg := configWith(func(c *Config) {
+					c.DataDir = dir
+					c.OffsetsTopicPartitions = 1
+					c.Logger = slog.New(slog.NewTextHandler(&log, nil))
+				})
 				cfg.FS = &storage.FaultFS{FS: storage.NewMemFS(), Before: func(op storage.Op, name string) error {
 					if faulty.Load() && op == c.op && strings.Contains(name, c.file) && !isOpening() {
 						return syscall.EACCES

@@ -27,7 +27,12 @@ func TestNewTopicNeedsNoRightToCreateIt(t *testing.T) {
 		if err := editor.CreateACLs(t.Context(), []access.ACL{write}); err != nil {
 			t.Fatal(err)
 		}
-		d, err := startVirtual(Config{ID: 1, DataDir: t.TempDir(), FS: storage.NewMemFS(), ACLs: access.ModeEnforce, AutoCreateTopics: true}, store, ln)
+		d, err := startVirtual(configWith(func(c *Config) {
+			c.DataDir = t.TempDir()
+			c.FS = storage.NewMemFS()
+			c.ACLs = access.ModeEnforce
+			c.AutoCreateTopics = true
+		}), store, ln)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -15,7 +15,10 @@ func TestWaitForPeersHasALimit(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var log locked.Buffer
 		extended := 0
-		d := newDaemon(Config{Logger: slog.New(slog.NewTextHandler(&log, nil)), Waiting: func(error) { extended++ }})
+		d := newDaemon(configWith(func(c *Config) {
+			c.Logger = slog.New(slog.NewTextHandler(&log, nil))
+			c.Waiting = func(error) { extended++ }
+		}))
 		defer d.cancel()
 		never, began := func() []string { return []string{"b"} }, time.Now()
 		if err := d.awaitPeers(t.Context(), never); err != nil || time.Since(began) != time.Minute {

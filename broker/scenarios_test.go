@@ -72,41 +72,49 @@ func TestScenarios(t *testing.T) {
 
 // scenarioConfigs returns the settings that each directory was recorded with.
 func scenarioConfigs() map[string]Config {
-	expiry := Config{OffsetsRetention: time.Minute, OffsetsRetentionCheck: time.Second}
-	consumer := Config{
-		GroupMaxSize:                      4,
-		GroupConsumerMaxSize:              4,
-		GroupConsumerAssignmentInterval:   -1,
-		GroupConsumerMinSessionTimeout:    time.Second,
-		GroupConsumerMinHeartbeatInterval: 100 * time.Millisecond,
-	}
+	expiry := configWith(func(c *Config) {
+		c.OffsetsRetention = time.Minute
+		c.OffsetsRetentionCheck = time.Second
+	})
+	consumer := configWith(func(c *Config) {
+		c.GroupMaxSize = 4
+		c.GroupConsumerMaxSize = 4
+		c.GroupConsumerAssignmentInterval = 0
+		c.GroupConsumerMinSessionTimeout = time.Second
+		c.GroupConsumerMinHeartbeatInterval = 100 * time.Millisecond
+	})
 	configs := map[string]Config{
-		"classic":              {GroupMaxSize: 4},
+		"classic":              configWith(func(c *Config) { c.GroupMaxSize = 4 }),
 		"expiry":               expiry,
-		"restart":              {GroupMaxSize: 4},
+		"restart":              configWith(func(c *Config) { c.GroupMaxSize = 4 }),
 		"consumer":             consumer,
 		"consumer-restart":     consumer,
-		"transactions":         {},
-		"transactions-restart": {},
-		"small-classic":        {GroupMaxSize: 1, GroupConsumerAssignmentInterval: -1},
-		"small-consumer":       {GroupConsumerMaxSize: 1, GroupConsumerAssignmentInterval: -1},
+		"transactions":         DefaultConfig(),
+		"transactions-restart": DefaultConfig(),
+		"small-classic": configWith(func(c *Config) {
+			c.GroupMaxSize = 1
+			c.GroupConsumerAssignmentInterval = 0
+		}),
+		"small-consumer": configWith(func(c *Config) {
+			c.GroupConsumerMaxSize = 1
+			c.GroupConsumerAssignmentInterval = 0
+		}),
 	}
-	expiry.GroupConsumerAssignmentInterval = -1
+	expiry.GroupConsumerAssignmentInterval = 0
 	configs["consumer-expiry"] = expiry
 	for _, policy := range []string{"disabled", "downgrade", "upgrade"} {
 		consumer.GroupConsumerMigrationPolicy = policy
 		configs["policy-"+policy] = consumer
 	}
-	share := Config{
-		GroupShareMaxSize:               4,
-		GroupShareAssignmentInterval:    -1,
-		GroupShareMinSessionTimeout:     time.Second,
-		GroupShareMinHeartbeatInterval:  100 * time.Millisecond,
-		GroupShareMinRecordLockDuration: time.Second,
-		DeadLetterTopicPrefix:           "dlq.",
-	}
+	share := configWith(func(c *Config) {
+		c.GroupShareMaxSize = 4
+		c.GroupShareAssignmentInterval = 0
+		c.GroupShareMinSessionTimeout = time.Second
+		c.GroupShareMinHeartbeatInterval = 100 * time.Millisecond
+		c.GroupShareMinRecordLockDuration = time.Second
+	})
 	configs["share"], configs["share-restart"] = share, share
-	configs["share-sessions"] = Config{GroupShareMaxShareSessions: 2}
+	configs["share-sessions"] = configWith(func(c *Config) { c.GroupShareMaxShareSessions = 2 })
 	return configs
 }
 

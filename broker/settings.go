@@ -15,6 +15,15 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
+// DefaultConfig returns the settings of "muster server" without any flag. Begin each Config with it.
+func DefaultConfig() Config {
+	var c Config
+	for _, s := range c.Settings() {
+		s.setDefault()
+	}
+	return c
+}
+
 // Settings returns the flags of "muster server" that each set one field of c. Etcd and Root are not
 // among them, because they are the options of any client of the registry.
 //
@@ -33,11 +42,11 @@ func (c *Config) Settings() []Setting {
 
 func (c *Config) nodeSettings() []Setting {
 	return []Setting{
-		{Flag: "broker-id", kafka: "broker.id", field: &c.ID, Default: 1, flagDefault: true, max: math.MaxInt32,
+		{Flag: "broker-id", kafka: "broker.id", field: &c.ID, Default: 1, noDefaultInKafka: true, max: math.MaxInt32,
 			Help: "broker id of this daemon, unique in the cluster"},
-		{Flag: "data-dir", field: &c.DataDir, Default: "muster-data", flagDefault: true, validate: c.checkDataDir,
+		{Flag: "data-dir", field: &c.DataDir, Default: "muster-data", validate: c.checkDataDir,
 			Help: "directory for the partition logs and the embedded etcd"},
-		{Flag: "listen", field: &c.Listen, Default: defaultListen,
+		{Flag: "listen", field: &c.Listen, Default: defaultListen, zero: zeroIsDefault,
 			Help: "`HOST:PORT` to listen on for Kafka clients"},
 		{Flag: "advertise", field: &c.Advertise, Default: "", DefaultText: "the --listen address",
 			Help: "`HOST:PORT` at which clients reach this daemon; required if --listen is a wildcard"},
@@ -70,7 +79,7 @@ func (c *Config) nodeSettings() []Setting {
 			Help:        "maximum total size of the nodes that ZooKeeper clients write; nodes outside groups may use a quarter of it"},
 		{Flag: "local-socket", field: &c.LocalSocket, Default: "",
 			Help: "socket `FILE` through which the daemon watches members that run in containers on this node"},
-		{Flag: "session-timeout", field: &c.SessionTimeout, Default: registry.DefaultTTL, validate: c.checkSessionTimeout,
+		{Flag: "session-timeout", field: &c.SessionTimeout, Default: registry.DefaultTTL, zero: zeroIsDefault, validate: c.checkSessionTimeout,
 			Help: "time after which a silent daemon loses its registration, 2s to 60s"},
 	}
 }
@@ -79,15 +88,15 @@ func (c *Config) etcdSettings() []Setting {
 	return []Setting{
 		{Flag: "etcd-name", field: &c.EtcdName, Default: "", DefaultText: "muster-<broker id>", validate: c.checkEtcdName,
 			Help: "name of the embedded etcd in its cluster"},
-		{Flag: "etcd-listen-client", field: &c.EtcdListenClient, Default: "http://127.0.0.1:2379",
+		{Flag: "etcd-listen-client", field: &c.EtcdListenClient, Default: "http://127.0.0.1:2379", zero: zeroIsDefault,
 			Help: "`URL` on which the embedded etcd listens for clients"},
-		{Flag: "etcd-listen-peer", field: &c.EtcdListenPeer, Default: "http://127.0.0.1:2380",
+		{Flag: "etcd-listen-peer", field: &c.EtcdListenPeer, Default: "http://127.0.0.1:2380", zero: zeroIsDefault,
 			Help: "`URL` on which the embedded etcd listens for peers"},
 		{Flag: "etcd-advertise-client", field: &c.EtcdAdvertiseClient, Default: "", DefaultText: "the --etcd-listen-client URL",
 			Help: "`URL` at which remote clients reach the embedded etcd"},
 		{Flag: "etcd-initial-cluster", field: &c.EtcdInitialCluster, Default: "", DefaultText: "this etcd alone",
 			Help: "`NAME=URL,…` with the peer URL of every etcd member, including this one"},
-		{Flag: "etcd-initial-cluster-state", field: &c.EtcdInitialClusterState, Default: "new", flagDefault: true,
+		{Flag: "etcd-initial-cluster-state", field: &c.EtcdInitialClusterState, Default: "new",
 			Help: `what a node without etcd data does: "new" or "all" joins a running cluster, or founds one if each member is empty; "existing" only joins`},
 		{Flag: "etcd-viewer-cacert", field: &c.EtcdViewerCACert, Default: "",
 			Help: "PEM `FILE` of a second CA for the embedded etcd, whose clients may only read and get no secrets"},
@@ -100,7 +109,7 @@ func (c *Config) etcdSettings() []Setting {
 
 func (c *Config) topicSettings() []Setting {
 	return []Setting{
-		{Flag: "auto-create-topics", kafka: "auto.create.topics.enable", field: &c.AutoCreateTopics, Default: true, flagDefault: true,
+		{Flag: "auto-create-topics", kafka: "auto.create.topics.enable", field: &c.AutoCreateTopics, Default: true,
 			Help: "create a missing topic when a client asks for it"},
 		{Flag: "num-partitions", kafka: "num.partitions", field: &c.NumPartitions, Default: 1, min: 1, max: registry.MaxPartitions,
 			Help: "number of partitions of a new topic if the client gives no number"},
@@ -158,7 +167,7 @@ func (c *Config) classicSettings() []Setting {
 			unit: time.Millisecond, Default: group.DefaultMaxSessionTimeout, min: 1, flagMax: math.MaxInt32,
 			Help: "longest session timeout that a member of a classic group may ask for"},
 		{Flag: "group-initial-rebalance-delay-ms", kafka: "group.initial.rebalance.delay.ms", field: &c.GroupInitialRebalanceDelay,
-			unit: time.Millisecond, Default: group.DefaultInitialRebalanceDelay, flagMax: math.MaxInt32, zero: zeroIsNegative,
+			unit: time.Millisecond, Default: group.DefaultInitialRebalanceDelay, flagMax: math.MaxInt32,
 			Help: "how long an empty classic group waits for more members after the first one joins; 0 turns the wait off"},
 		{Flag: "group-disconnect-grace-ms", kafka: "group.disconnect.grace.ms", field: &c.GroupDisconnectGrace,
 			unit: time.Millisecond, Default: 0, max: groupsettings.MaxDisconnectGrace.Milliseconds(),
@@ -192,30 +201,30 @@ func (c *Config) consumerSettings() []Setting {
 			unit: time.Millisecond, Default: standard.Heartbeat.Max, min: 1, max: math.MaxInt32,
 			Help: "longest heartbeat interval that may be set for a consumer-protocol group"},
 		{Flag: "group-consumer-assignment-interval-ms", kafka: "group.consumer.assignment.interval.ms", field: &c.GroupConsumerAssignmentInterval,
-			unit: time.Millisecond, Default: standard.Assignment.Value, max: math.MaxInt32, zero: zeroIsNegative,
+			unit: time.Millisecond, Default: standard.Assignment.Value, max: math.MaxInt32,
 			Help: "minimum time between two target assignments of a consumer-protocol group; 0 turns the wait off"},
 		{Flag: "group-consumer-min-assignment-interval-ms", kafka: "group.consumer.min.assignment.interval.ms", field: &c.GroupConsumerMinAssignmentInterval,
-			unit: time.Millisecond, Default: standard.Assignment.Min, max: math.MaxInt32, zero: zeroIsNegative,
+			unit: time.Millisecond, Default: standard.Assignment.Min, max: math.MaxInt32,
 			Help: "shortest assignment interval that a consumer-protocol group may have"},
 		{Flag: "group-consumer-max-assignment-interval-ms", kafka: "group.consumer.max.assignment.interval.ms", field: &c.GroupConsumerMaxAssignmentInterval,
-			unit: time.Millisecond, Default: standard.Assignment.Max, max: math.MaxInt32, zero: zeroIsNegative,
+			unit: time.Millisecond, Default: standard.Assignment.Max, max: math.MaxInt32,
 			Help: "longest assignment interval that a consumer-protocol group may have"},
 		{Flag: "group-consumer-max-size", kafka: "group.consumer.max.size", field: &c.GroupConsumerMaxSize,
 			Default: group.DefaultMaxSize, min: 1, max: math.MaxInt32,
 			Help: "maximum number of members of a consumer-protocol group"},
 		{Flag: "group-consumer-assignors", kafka: "group.consumer.assignors", field: &c.GroupConsumerAssignors,
-			Default: []string{assignor.Uniform, assignor.Range}, validate: c.checkAssignors,
+			Default: []string{assignor.Uniform, assignor.Range}, zero: zeroIsDefault, validate: c.checkAssignors,
 			Help: "`NAME,…` of the assignors that members may ask for; the first is the default"},
 		{Flag: "group-consumer-migration-policy", kafka: "group.consumer.migration.policy", field: &c.GroupConsumerMigrationPolicy,
-			Default: string(group.MigrationBidirectional), validate: c.checkMigrationPolicy,
+			Default: string(group.MigrationBidirectional), zero: zeroIsDefault, validate: c.checkMigrationPolicy,
 			Help: "how a Kafka group with members may change between the classic and the consumer protocol: bidirectional, upgrade, downgrade or disabled"},
 		// This row follows that of the assignment interval, which its default needs.
 		{Flag: "group-consumer-rebalance-heartbeat-interval-ms", kafka: "group.consumer.rebalance.heartbeat.interval.ms", field: &c.GroupConsumerRebalanceHeartbeatInterval,
-			unit: time.Millisecond, Default: 0, derive: c.defaultRebalanceHeartbeatMillis, flagMax: math.MaxInt32, zero: zeroIsNegative,
+			unit: time.Millisecond, Default: 0, derive: c.defaultRebalanceHeartbeatMillis, flagMax: math.MaxInt32,
 			DefaultText: "a tenth of --group-consumer-assignment-interval-ms",
 			Help:        "shortest heartbeat interval while a consumer-protocol group rebalances; 0 keeps the usual interval, as Kafka does"},
 		{Flag: "group-consumer-heartbeat-hold-ms", kafka: "group.consumer.heartbeat.hold.ms", field: &c.GroupConsumerHeartbeatHold,
-			unit: time.Millisecond, Default: group.DefaultHeartbeatHold, flagDefault: true, flagMax: math.MaxInt32,
+			unit: time.Millisecond, Default: group.DefaultHeartbeatHold, flagMax: math.MaxInt32,
 			Help: "how long the coordinator may delay its answer to a consumer's heartbeat, of either protocol, while it waits for a rebalance; 0 answers at once, as Kafka does"},
 	}
 }
@@ -232,7 +241,7 @@ func (c *Config) shareSettings() []Setting {
 			Help: "interval between a member's heartbeats in a stable share group"},
 			"heartbeat interval", &c.GroupShareMinHeartbeatInterval, &c.GroupShareMaxHeartbeatInterval, standard.Share.Heartbeat.Min, standard.Share.Heartbeat.Max),
 		withBounds(Setting{Flag: "group-share-assignment-interval-ms", kafka: "group.share.assignment.interval.ms", field: &c.GroupShareAssignmentInterval,
-			unit: time.Millisecond, Default: standard.Share.Assignment.Value, max: math.MaxInt32, zero: zeroIsNegative,
+			unit: time.Millisecond, Default: standard.Share.Assignment.Value, max: math.MaxInt32,
 			Help: "minimum time between two target assignments of a share group; a new member gets a partition at once"},
 			"assignment interval", &c.GroupShareMinAssignmentInterval, &c.GroupShareMaxAssignmentInterval, standard.Share.Assignment.Min, standard.Share.Assignment.Max),
 		withBounds(Setting{Flag: "group-share-record-lock-duration-ms", kafka: "group.share.record.lock.duration.ms", field: &c.GroupShareRecordLockDuration,
@@ -255,8 +264,8 @@ func (c *Config) shareSettings() []Setting {
 				Default: math.MaxInt32, min: 1, max: math.MaxInt32,
 				Help: "maximum number of members of share groups that fetch from this daemon"},
 			{Flag: "errors-deadletterqueue-topic-name-prefix", kafka: "errors.deadletterqueue.topic.name.prefix", field: &c.DeadLetterTopicPrefix,
-				Default: "dlq.", flagDefault: true,
-				Help: "`PREFIX` that the name of a dead-letter topic must have; empty allows any name"},
+				Default: "dlq.",
+				Help:    "`PREFIX` that the name of a dead-letter topic must have; empty allows any name"},
 		})
 }
 

@@ -23,12 +23,12 @@ type Setting struct {
 	// Repeated is set for a list of strings whose flag may be given several times.
 	Repeated bool
 
-	field       any          // pointer into the Config
-	flagDefault bool         // Default is the flag's only; otherwise it also replaces a zero field
-	validate    func() error // checks the field further, and may normalize it
+	field    any          // pointer into the Config
+	validate func() error // checks the field further, and may normalize it
 
-	kafka string // the name in DescribeConfigs; empty for none
-	long  bool   // Kafka's type is LONG instead of INT
+	kafka            string // the name in DescribeConfigs; empty for none
+	noDefaultInKafka bool   // DescribeConfigs shows no default
+	long             bool   // Kafka's type is LONG instead of INT
 	// unsetInKafka, if not 0, is what DescribeConfigs shows for a zero field, because 0 means something else in Kafka.
 	unsetInKafka int64
 
@@ -40,15 +40,14 @@ type Setting struct {
 	zero             zeroRule
 }
 
-// A zeroRule says what a flag's value of 0 means. Most flags cannot pass it on, because a zero in a
-// Config stands for the default.
+// A zeroRule says what a zero or an empty value means, in a flag and in a Config alike.
 type zeroRule int
 
 const (
-	zeroIsNumber   zeroRule = iota // it is valid if the range includes it
-	zeroIsUnset                    // it is valid, and the field stays zero
-	zeroIsMin                      // it counts as min
-	zeroIsNegative                 // it is valid, and a Config writes it as any negative value
+	zeroIsValue   zeroRule = iota // it is valid if the range includes it
+	zeroIsUnset                   // it is valid, and leaves the choice to the daemon
+	zeroIsMin                     // it counts as min
+	zeroIsDefault                 // it counts as Default; this is not for numbers
 )
 
 // Set stores the value of a flag in the Config. It refuses a number outside the flag's range.
@@ -69,21 +68,35 @@ func (s Setting) Set(value any) error {
 		return s.rangeError(n, least, most)
 	case n == 0 && s.zero == zeroIsMin:
 		n = s.min
-	case n == 0 && s.zero == zeroIsNegative && (s.derive != nil || s.Default != int64(0)):
-		n = -1
 	}
 	s.value().SetInt(n * s.scale())
 	return nil
 }
 
-// check fills in the field's default and validates the field.
+// setDefault stores the default. A derived one is written as a number below the range, because it may
+// depend on settings that are still to change.
+func (s Setting) setDefault() {
+	switch {
+	case s.derive != nil:
+		s.value().SetInt((s.min - 1) * s.scale())
+	case s.isNumber():
+		s.value().SetInt(s.Default.(int64) * s.scale())
+	default:
+		s.value().Set(reflect.ValueOf(s.Default))
+	}
+}
+
+// check works out a derived default, and validates the field.
 func (s Setting) check() error {
+	v := s.value()
+	isEmptyList := v.Kind() == reflect.Slice && v.Len() == 0
+	isEmpty := v.IsZero() || isEmptyList
 	if s.isNumber() {
 		if err := s.checkNumber(); err != nil {
 			return err
 		}
-	} else if v := s.value(); !s.flagDefault && (v.IsZero() || v.Kind() == reflect.Slice && v.Len() == 0) {
-		v.Set(reflect.ValueOf(s.Default))
+	} else if isEmpty && s.zero == zeroIsDefault {
+		s.setDefault()
 	}
 	if s.validate == nil {
 		return nil
@@ -96,10 +109,8 @@ func (s Setting) checkNumber() error {
 	switch {
 	case v.Int() == 0 && s.zero == zeroIsUnset:
 		return nil
-	case v.Int() == 0:
-		v.SetInt(s.defaultValue().(int64) * s.scale())
-	case v.Int() < 0 && s.zero == zeroIsNegative:
-		v.SetInt(0)
+	case s.derive != nil && v.Int() == (s.min-1)*s.scale():
+		v.SetInt(s.derive() * s.scale())
 	}
 	if n, most := v.Int()/s.scale(), cmp.Or(s.max, math.MaxInt64); v.Int() < s.min*s.scale() || n > most {
 		return s.rangeError(n, cmp.Or(s.flagMin, s.min), most)
@@ -152,13 +163,10 @@ func (s Setting) currentValue() any {
 	return s.value().Interface()
 }
 
-// defaultValue returns what a zero field stands for, in the type of Default.
+// defaultValue returns the default in force, in the type of Default.
 func (s Setting) defaultValue() any {
-	switch {
-	case s.derive != nil:
+	if s.derive != nil {
 		return s.derive()
-	case s.flagDefault:
-		return reflect.Zero(reflect.TypeOf(s.Default)).Interface()
 	}
 	return s.Default
 }

@@ -30,19 +30,19 @@ func TestEachFieldHasOneRow(t *testing.T) {
 	}
 }
 
-// A Config ends up the same whether the defaults come from the flags or from its zero fields.
-func TestFlagsAndConfigShareDefaults(t *testing.T) {
-	flags, zero := Config{}, Config{DataDir: "d"}
+// A daemon in a test acts like muster server, which sets each flag that has a plain default.
+func TestFlagsAndDefaultConfigAgree(t *testing.T) {
+	flags, defaults := DefaultConfig(), DefaultConfig()
 	for _, s := range flags.Settings() {
-		if s.DefaultText == "" && !s.flagDefault {
+		if s.DefaultText == "" {
+			s.value().SetZero()
 			if err := s.Set(s.Default); err != nil {
 				t.Error(err)
 			}
 		}
 	}
-	flags.DataDir = "d"
-	if err1, err2 := flags.checkSettings(), zero.checkSettings(); err1 != nil || err2 != nil || !reflect.DeepEqual(flags, zero) {
-		t.Errorf("the flags give %+v, %v\nzero fields give %+v, %v", flags, err1, zero, err2)
+	if err1, err2 := flags.checkSettings(), defaults.checkSettings(); err1 != nil || err2 != nil || !reflect.DeepEqual(flags, defaults) {
+		t.Errorf("the flags give %+v, %v\nDefaultConfig gives %+v, %v", flags, err1, defaults, err2)
 	}
 }
 

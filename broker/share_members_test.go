@@ -122,7 +122,7 @@ func ownView(group string) kmsg.Request {
 
 func TestSharersGetPartitionsWithTheirFirstAnswer(t *testing.T) {
 	t.Parallel()
-	withShareAdmin(t, Config{}, func(t *testing.T, a shareAdmin) {
+	withShareAdmin(t, DefaultConfig(), func(t *testing.T, a shareAdmin) {
 		began, epochs := time.Now(), make([]int32, soak.Choose(100, 1000))
 		for i := range epochs {
 			resp := a.wantAnswer(shareBeat("g", fmt.Sprint(i), 0, "orders"), nil, "")
@@ -146,7 +146,10 @@ func TestSharersGetPartitionsWithTheirFirstAnswer(t *testing.T) {
 
 func TestShareGroupAndTheRegistry(t *testing.T) {
 	t.Parallel()
-	withShareAdmin(t, Config{OffsetsRetention: time.Minute, OffsetsRetentionCheck: 10 * time.Second}, func(t *testing.T, a shareAdmin) {
+	withShareAdmin(t, configWith(func(c *Config) {
+		c.OffsetsRetention = time.Minute
+		c.OffsetsRetentionCheck = 10 * time.Second
+	}), func(t *testing.T, a shareAdmin) {
 		paths, join, leave := registry.Root("").Group("g"), shareBeat("g", "a", 0, "orders"), shareBeat("g", "a", -1)
 		offset := registry.Put(paths.Offset(registry.Partition{Topic: "orders"}), []byte("0"), 0)
 		member := registry.Put(paths.ID("old"), []byte(`{"version":1,"subscription":{"orders":1},"pattern":"static"}`), 0)
@@ -194,7 +197,7 @@ func TestShareGroupAndTheRegistry(t *testing.T) {
 
 func TestShareGroupMovesBetweenStores(t *testing.T) {
 	t.Parallel()
-	withShareAdmin(t, Config{FS: storage.OS{}}, func(t *testing.T, a shareAdmin) {
+	withShareAdmin(t, configWith(func(c *Config) { c.FS = storage.OS{} }), func(t *testing.T, a shareAdmin) {
 		a.wantAnswer(shareBeat("g", "a", 0, "orders"), nil, "")
 		describe := &kmsg.ShareGroupDescribeRequest{Version: 1, GroupIDs: []string{"g"}}
 		before := string(a.ask(describe).AppendTo(nil))
@@ -228,7 +231,7 @@ func TestShareGroupMovesBetweenStores(t *testing.T) {
 func TestShareGroupLimits(t *testing.T) {
 	t.Parallel()
 	const limit = 1 << 20
-	withShareAdmin(t, Config{GroupMaxMemoryBytes: limit}, func(t *testing.T, a shareAdmin) {
+	withShareAdmin(t, configWith(func(c *Config) { c.GroupMaxMemoryBytes = limit }), func(t *testing.T, a shareAdmin) {
 		long, many := strings.Repeat("x", 1025), make([]string, 1100)
 		for i := range many {
 			many[i] = fmt.Sprint(long, i)
@@ -280,7 +283,10 @@ func TestShareGroupLimits(t *testing.T) {
 // This is ten times the usual 100 groups and 16 partitions.
 func TestMemoryOfShareGroupsIsCounted(t *testing.T) {
 	soak.Only(t, "it measures the heap of the whole process")
-	withShareAdmin(t, Config{GroupMaxMemoryBytes: 1 << 30, FS: storage.OS{}}, func(t *testing.T, a shareAdmin) {
+	withShareAdmin(t, configWith(func(c *Config) {
+		c.GroupMaxMemoryBytes = 1 << 30
+		c.FS = storage.OS{}
+	}), func(t *testing.T, a shareAdmin) {
 		heap := func() int64 {
 			synctest.Wait()
 			var stats runtime.MemStats

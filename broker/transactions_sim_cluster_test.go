@@ -152,8 +152,18 @@ func (s *sim) start(n int, disk *storage.MemFS) {
 		files.FS = storage.OS{}
 	}
 	var err error
-	b.daemon, err = startVirtual(Config{ID: int32(n), DataDir: s.nodes[n].dir, FS: files, GroupShareMinRecordLockDuration: time.Second, DeadLetterTopicPrefix: "dlq.",
-		GroupConsumerHeartbeatHold: 5 * time.Second, OffsetsTopicPartitions: 3, OffsetMetadataMaxBytes: 10_000, TransactionalIDExpiration: simExpiration, Logger: s.log.With("node", n)}, b, b.ln)
+	b.daemon, err = startVirtual(configWith(func(c *Config) {
+		c.ID = int32(n)
+		c.DataDir = s.nodes[n].dir
+		c.FS = files
+		c.GroupShareMinRecordLockDuration = time.Second
+		c.DeadLetterTopicPrefix = "dlq."
+		c.GroupConsumerHeartbeatHold = 5 * time.Second
+		c.OffsetsTopicPartitions = 3
+		c.OffsetMetadataMaxBytes = 10_000
+		c.TransactionalIDExpiration = simExpiration
+		c.Logger = s.log.With("node", n)
+	}), b, b.ln)
 	if err != nil {
 		s.t.Fatalf("start daemon %d: %v", n, err)
 	}

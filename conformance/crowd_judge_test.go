@@ -58,35 +58,6 @@ func fetchGroups(ctx context.Context, n *cluster, groups []string) ([]kmsg.Offse
 	return response.Groups, err
 }
 
-// fetchFromTopic is like fetchGroups with version 1, which never answers from the registry.
-func fetchFromTopic(ctx context.Context, n *cluster, groups []string) (list []kmsg.OffsetFetchResponseGroup, _ error) {
-	conn, err := dialWire(n.kafka)
-	if err != nil {
-		return nil, err
-	}
-	defer conn.close()
-	defer context.AfterFunc(ctx, conn.close)()
-	for _, name := range groups {
-		request := kmsg.OffsetFetchRequest{Version: 1, Group: name, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: crowdTopic, Partitions: []int32{0, 1, 2}}}}
-		a, err := conn.ask(request.Key(), request.Version, false, request.AppendTo(nil))
-		if err != nil {
-			return nil, err
-		}
-		response := kmsg.OffsetFetchResponse{Version: request.Version}
-		if err := response.ReadFrom(a.b); err != nil {
-			return nil, err
-		}
-		var found kmsg.OffsetFetchResponseGroupTopic
-		for _, topic := range response.Topics {
-			for _, p := range topic.Partitions {
-				found.Partitions = append(found.Partitions, kmsg.OffsetFetchResponseGroupTopicPartition{Partition: p.Partition, Offset: p.Offset, ErrorCode: p.ErrorCode})
-			}
-		}
-		list = append(list, kmsg.OffsetFetchResponseGroup{Group: name, Topics: []kmsg.OffsetFetchResponseGroupTopic{found}})
-	}
-	return list, nil
-}
-
 // checkAnswers asks one daemon for the offsets of all groups. It may refuse or be down, but
 // must not answer with less than was acknowledged before the question.
 func (w *crowd) checkAnswers(n *cluster) {

@@ -5,6 +5,9 @@
 //	err = srv.Produce(ctx, "orders", 0, "tea", "milk")
 //	c, err := consumer.New(consumer.Config{Store: srv.Store, ...}, handler)
 //
+// The daemon has the defaults of muster server, except for longer timeouts, an offsets topic of one partition,
+// and no delay of a new group's first rebalance.
+//
 // The daemon and its etcd run inside the test process on free loopback ports, with their data in a
 // temporary directory. Tests in virtual time cannot use it. For an etcd alone, package
 // registry/registrytest is smaller.
@@ -79,15 +82,14 @@ func (s *Server) start(ctx context.Context) error {
 		return err
 	}
 	s.undo = append(s.undo, func() error { return os.RemoveAll(dir) })
-	cfg := broker.Config{
-		ID:                         brokerID,
-		DataDir:                    dir,
-		Listen:                     "127.0.0.1:0",
-		SessionTimeout:             registry.MaxTTL,
-		OffsetsCommitTimeout:       timeout,
-		OffsetsTopicPartitions:     1,
-		GroupInitialRebalanceDelay: -1,
-	}
+	cfg := broker.DefaultConfig()
+	cfg.ID = brokerID
+	cfg.DataDir = dir
+	cfg.Listen = "127.0.0.1:0"
+	cfg.SessionTimeout = registry.MaxTTL
+	cfg.OffsetsCommitTimeout = timeout
+	cfg.OffsetsTopicPartitions = 1
+	cfg.GroupInitialRebalanceDelay = 0
 	for _, url := range []*string{&cfg.EtcdListenClient, &cfg.EtcdListenPeer} {
 		address, err := freeport.Address()
 		if err != nil {

@@ -82,12 +82,15 @@ func TestSettingsOfBackups(t *testing.T) {
 		cfg     broker.Config
 		refused string
 	}{
-		{broker.Config{BackupInterval: -time.Hour}, "--backup-interval"},
-		{broker.Config{BackupInterval: time.Millisecond}, "--backup-interval"},
-		{broker.Config{BackupKeep: -1}, "--backup-keep"},
-		{broker.Config{BackupDir: "d/etcd"}, "--backup-dir"},
-		{broker.Config{BackupDir: "./d/x/../logs/saved"}, "--backup-dir"},
-		{broker.Config{BackupDir: "d/etcd-backups", BackupInterval: time.Minute}, ""},
+		{daemontest.Defaults(func(c *broker.Config) { c.BackupInterval = -time.Hour }), "--backup-interval"},
+		{daemontest.Defaults(func(c *broker.Config) { c.BackupInterval = time.Millisecond }), "--backup-interval"},
+		{daemontest.Defaults(func(c *broker.Config) { c.BackupKeep = -1 }), "--backup-keep"},
+		{daemontest.Defaults(func(c *broker.Config) { c.BackupDir = "d/etcd" }), "--backup-dir"},
+		{daemontest.Defaults(func(c *broker.Config) { c.BackupDir = "./d/x/../logs/saved" }), "--backup-dir"},
+		{daemontest.Defaults(func(c *broker.Config) {
+			c.BackupDir = "d/etcd-backups"
+			c.BackupInterval = time.Minute
+		}), ""},
 	} {
 		c.cfg.DataDir = "d"
 		err := c.cfg.Validate()

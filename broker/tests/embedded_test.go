@@ -12,7 +12,7 @@ import (
 
 func TestConfigOfAnEmbeddedDaemon(t *testing.T) {
 	t.Parallel()
-	if err := (broker.Config{DataDir: t.TempDir()}).Validate(); err != nil {
+	if err := (daemontest.Defaults(func(c *broker.Config) { c.DataDir = t.TempDir() })).Validate(); err != nil {
 		t.Errorf("without addresses: %v", err)
 	}
 	for want, change := range map[string]func(*broker.Config){

@@ -36,7 +36,7 @@ func unset(name string) settingChange {
 
 func wideGroupBounds(t *testing.T) broker.Config {
 	cfg := config(t)
-	cfg.GroupConsumerMinSessionTimeout, cfg.GroupConsumerMinHeartbeatInterval, cfg.GroupConsumerAssignmentInterval = time.Second, 100*time.Millisecond, -1
+	cfg.GroupConsumerMinSessionTimeout, cfg.GroupConsumerMinHeartbeatInterval, cfg.GroupConsumerAssignmentInterval = time.Second, 100*time.Millisecond, 0
 	onePromptCoordinator(&cfg)
 	return cfg
 }

@@ -297,20 +297,35 @@ func TestInvalidListenersAreRefused(t *testing.T) {
 	a, b := certs.New(t, "a"), certs.New(t, "b")
 	list := strings.Fields
 	for want, c := range map[string]broker.Config{
-		"want NAME=PROTOCOL://HOST:PORT":    {Listeners: list("SSL://127.0.0.1:0")},
-		`unknown protocol "TLS"`:            {Listeners: list("a=TLS://127.0.0.1:0")},
-		"A is given twice":                  {Listeners: list("a=PLAINTEXT://127.0.0.1:0 A=PLAINTEXT://127.0.0.1:0")},
-		"the limit is 16":                   {Listeners: make([]string, 17)},
-		"--listener-advertise a=host:port":  {Listeners: list("a=PLAINTEXT://:0")},
-		"--listener a: address":             {Listeners: list("a=PLAINTEXT://h:x")},
-		`no --listener has the name "B"`:    {ListenerAdvertise: list("b=h:1")},
-		"want NAME=HOST:PORT":               {ListenerAdvertise: list("h:1")},
-		"needs --acls":                      {Listeners: list("a=SASL_PLAINTEXT://127.0.0.1:0")},
-		"want off, log or enforce":          {ACLs: "on"},
-		"needs --tls-cert and --tls-key":    {Listeners: list("a=SSL://127.0.0.1:0"), TLSCert: a.Cert},
-		"needs --tls-cacert":                {Listeners: list("a=MTLS://127.0.0.1:0"), ACLs: "off", TLSCert: a.Cert, TLSKey: a.Key},
-		"private key does not match":        {Listeners: list("a=SSL://127.0.0.1:0"), TLSCert: a.Cert, TLSKey: b.Key},
-		"--listener-advertise a=h: no port": {Listeners: list("a=PLAINTEXT://127.0.0.1:0"), ListenerAdvertise: list("a=h")},
+		"want NAME=PROTOCOL://HOST:PORT":   daemontest.Defaults(func(c *broker.Config) { c.Listeners = list("SSL://127.0.0.1:0") }),
+		`unknown protocol "TLS"`:           daemontest.Defaults(func(c *broker.Config) { c.Listeners = list("a=TLS://127.0.0.1:0") }),
+		"A is given twice":                 daemontest.Defaults(func(c *broker.Config) { c.Listeners = list("a=PLAINTEXT://127.0.0.1:0 A=PLAINTEXT://127.0.0.1:0") }),
+		"the limit is 16":                  daemontest.Defaults(func(c *broker.Config) { c.Listeners = make([]string, 17) }),
+		"--listener-advertise a=host:port": daemontest.Defaults(func(c *broker.Config) { c.Listeners = list("a=PLAINTEXT://:0") }),
+		"--listener a: address":            daemontest.Defaults(func(c *broker.Config) { c.Listeners = list("a=PLAINTEXT://h:x") }),
+		`no --listener has the name "B"`:   daemontest.Defaults(func(c *broker.Config) { c.ListenerAdvertise = list("b=h:1") }),
+		"want NAME=HOST:PORT":              daemontest.Defaults(func(c *broker.Config) { c.ListenerAdvertise = list("h:1") }),
+		"needs --acls":                     daemontest.Defaults(func(c *broker.Config) { c.Listeners = list("a=SASL_PLAINTEXT://127.0.0.1:0") }),
+		"want off, log or enforce":         daemontest.Defaults(func(c *broker.Config) { c.ACLs = "on" }),
+		"needs --tls-cert and --tls-key": daemontest.Defaults(func(c *broker.Config) {
+			c.Listeners = list("a=SSL://127.0.0.1:0")
+			c.TLSCert = a.Cert
+		}),
+		"needs --tls-cacert": daemontest.Defaults(func(c *broker.Config) {
+			c.Listeners = list("a=MTLS://127.0.0.1:0")
+			c.ACLs = "off"
+			c.TLSCert = a.Cert
+			c.TLSKey = a.Key
+		}),
+		"private key does not match": daemontest.Defaults(func(c *broker.Config) {
+			c.Listeners = list("a=SSL://127.0.0.1:0")
+			c.TLSCert = a.Cert
+			c.TLSKey = b.Key
+		}),
+		"--listener-advertise a=h: no port": daemontest.Defaults(func(c *broker.Config) {
+			c.Listeners = list("a=PLAINTEXT://127.0.0.1:0")
+			c.ListenerAdvertise = list("a=h")
+		}),
 	} {
 		c.ID, c.DataDir, c.Listen = 1, t.TempDir(), "127.0.0.1:0"
 		if got := startError(t, c); !strings.Contains(got, want) {

@@ -19,7 +19,7 @@ import (
 
 // onePromptCoordinator puts all groups into one partition, and lets them form at once.
 func onePromptCoordinator(c *broker.Config) {
-	c.OffsetsTopicPartitions, c.GroupInitialRebalanceDelay = 1, -1
+	c.OffsetsTopicPartitions, c.GroupInitialRebalanceDelay = 1, 0
 }
 
 // newJoin returns a consumer's first join, with timeouts that no test reaches.

@@ -32,8 +32,13 @@ type lossyCluster struct {
 }
 
 func newLossyCluster(t *testing.T) *lossyCluster {
-	l := &lossyCluster{t: t, cfg: broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", SessionTimeout: registry.MaxTTL,
-		Root: registry.Root("/" + name(t, "root")), Etcd: etcdclient.Options{Endpoints: shared.daemon.EtcdEndpoints()}}}
+	l := &lossyCluster{t: t, cfg: daemontest.Defaults(func(c *broker.Config) {
+		c.DataDir = t.TempDir()
+		c.Listen = "127.0.0.1:0"
+		c.SessionTimeout = registry.MaxTTL
+		c.Root = registry.Root("/" + name(t, "root"))
+		c.Etcd = etcdclient.Options{Endpoints: shared.daemon.EtcdEndpoints()}
+	})}
 	l.startDaemon()
 	rec, err := registry.CreateTopic(t.Context(), shared.store, l.cfg.Root, registry.TopicSpec{Name: "t", Partitions: 2, ReplicationFactor: 1}, []int32{1})
 	must(t, err)

@@ -39,8 +39,12 @@ func TestMain(m *testing.M) {
 	}
 	soak.SetParallel(8) // they mostly wait, but a daemon with 1,024 open files takes only 256 connections
 	soak.CollectLess()
-	cfg := broker.Config{ID: 1, OffsetsTopicPartitions: 4, OffsetsCommitTimeout: daemontest.Timeout,
-		SessionTimeout: registry.MaxTTL, GroupInitialRebalanceDelay: -1}
+	cfg := daemontest.Defaults(func(c *broker.Config) {
+		c.OffsetsTopicPartitions = 4
+		c.OffsetsCommitTimeout = daemontest.Timeout
+		c.SessionTimeout = registry.MaxTTL
+		c.GroupInitialRebalanceDelay = 0
+	})
 	err := daemontest.Share(cfg, func(d *broker.Daemon) {
 		store, err := etcdclient.Open(context.Background(), etcdclient.Options{Endpoints: d.EtcdEndpoints()})
 		if err != nil {

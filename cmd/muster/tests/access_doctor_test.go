@@ -23,13 +23,19 @@ func TestAccessFindings(t *testing.T) {
 	r, authority := newAccessRoot(t), certs.New(t, "authority")
 	start := func(id int32, protocol, acls string, age, left time.Duration) *broker.Daemon {
 		cert := authority.Issue(t, "node", func(c *x509.Certificate) { c.NotBefore, c.NotAfter = time.Now().Add(-age), time.Now().Add(left) })
-		cfg := broker.Config{ID: id, ACLs: acls, Listeners: []string{"clients=" + protocol + "://127.0.0.1:0"}, TLSCert: cert.Cert, TLSKey: cert.Key}
+		cfg := daemontest.Defaults(func(c *broker.Config) {
+			c.ID = id
+			c.ACLs = acls
+			c.Listeners = []string{"clients=" + protocol + "://127.0.0.1:0"}
+			c.TLSCert = cert.Cert
+			c.TLSKey = cert.Key
+		})
 		if protocol == "MTLS" {
 			cfg.TLSCACert = authority.Cert
 		}
 		return r.start(cfg)
 	}
-	r.start(broker.Config{ID: 1})
+	r.start(broker.DefaultConfig())
 	r.expect(0, "status", "0 findings", "!--acls")
 	r.expect(0, "brokers list", "!ACLS")
 	r.expect(0, "brokers list -o json", "!acls", "!listeners")
@@ -59,7 +65,7 @@ func TestAccessUnreadableRecords(t *testing.T) {
 	parallel(t)
 	r := newAccessRoot(t)
 	r.secure()
-	r.start(broker.Config{ID: 1, ACLs: "enforce"})
+	r.start(daemontest.Defaults(func(c *broker.Config) { c.ACLs = "enforce" }))
 	for _, path := range []string{"acls/bad", "users/bob", "users/CN%3Dcarol", "users/no/name"} {
 		r.put("/coordination/access/"+path, `{"seed":"s3cret`)
 	}
@@ -97,8 +103,14 @@ func TestAccessInAGuardedEtcd(t *testing.T) {
 	must(st.Client().RoleRevokePermission(t.Context(), "bob", "/kc/prod/", "/kc/prod0"))
 	must(st.Client().RoleGrantPermission(t.Context(), "bob", "/kc/prod/", "/kc/prod/coordination/", clientv3.PermissionType(clientv3.PermRead)))
 	must(st.Client().RoleGrantPermission(t.Context(), "bob", "/kc/prod/coordination0", "/kc/prod0", clientv3.PermissionType(clientv3.PermRead)))
-	d := daemontest.Start(t, broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", SessionTimeout: registry.MaxTTL,
-		Root: "/kc/prod", Etcd: login, ACLs: "enforce"})
+	d := daemontest.Start(t, daemontest.Defaults(func(c *broker.Config) {
+		c.DataDir = t.TempDir()
+		c.Listen = "127.0.0.1:0"
+		c.SessionTimeout = registry.MaxTTL
+		c.Root = "/kc/prod"
+		c.Etcd = login
+		c.ACLs = "enforce"
+	}))
 	defer d.Close()
 	for _, c := range []struct{ user, command, says string }{
 		{"alice", "doctor", "0 findings"},
@@ -118,7 +130,12 @@ func TestCertificateThatClientsRefuseIsAFinding(t *testing.T) {
 		func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth} },
 	} {
 		cert := authority.Issue(t, "node", edit)
-		r.start(broker.Config{ID: int32(i + 1), Listeners: []string{"clients=SSL://127.0.0.1:0"}, TLSCert: cert.Cert, TLSKey: cert.Key})
+		r.start(daemontest.Defaults(func(c *broker.Config) {
+			c.ID = int32(i + 1)
+			c.Listeners = []string{"clients=SSL://127.0.0.1:0"}
+			c.TLSCert = cert.Cert
+			c.TLSKey = cert.Key
+		}))
 	}
 	r.expect(0, "doctor", "certificate-unfit", "daemon 1: listener CLIENTS", "127.0.0.1", "daemon 2: listener CLIENTS", "serverAuth")
 }

@@ -35,8 +35,14 @@ func TestOneKindOfMembers(t *testing.T) {
 		}
 	}
 	st, shop, stale := registrytest.Start(t), registry.Root("").Group("shop"), registry.Root("").Group("stale")
-	cfg := broker.Config{ID: 1, DataDir: t.TempDir(), Listen: daemontest.Address(t), SessionTimeout: registry.MaxTTL,
-		Etcd: etcdclient.Options{Endpoints: []string{st.Endpoint}}, OffsetsTopicPartitions: 2, GroupInitialRebalanceDelay: -1}
+	cfg := daemontest.Defaults(func(c *broker.Config) {
+		c.DataDir = t.TempDir()
+		c.Listen = daemontest.Address(t)
+		c.SessionTimeout = registry.MaxTTL
+		c.Etcd = etcdclient.Options{Endpoints: []string{st.Endpoint}}
+		c.OffsetsTopicPartitions = 2
+		c.GroupInitialRebalanceDelay = 0
+	})
 	d := daemontest.Start(t, cfg)
 	defer d.Close()
 	cl, err := kgo.NewClient(kgo.SeedBrokers(d.Address()), kgo.ClientID("billing"))

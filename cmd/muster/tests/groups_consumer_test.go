@@ -27,7 +27,7 @@ import (
 // and no session ends during a test.
 func newConsumerStage(t *testing.T, edit ...func(*broker.Config)) classicStage {
 	s := newClassicStage(t, func(c *broker.Config) {
-		c.HTTP, c.GroupConsumerAssignmentInterval = "127.0.0.1:0", -1
+		c.HTTP, c.GroupConsumerAssignmentInterval = "127.0.0.1:0", 0
 		c.GroupConsumerSessionTimeout, c.GroupConsumerMaxSessionTimeout = time.Hour, time.Hour
 		c.GroupConsumerRebalanceHeartbeatInterval = 20 * time.Millisecond
 		c.GroupConsumerHeartbeatInterval, c.GroupConsumerMinHeartbeatInterval = 100*time.Millisecond, 100*time.Millisecond

@@ -45,8 +45,12 @@ func TestMain(m *testing.M) {
 	}
 	soak.SetParallel(1000)  // the function parallel sets the limit
 	debug.SetGCPercent(300) // daemons that start and stop leave much garbage
-	cfg := broker.Config{ID: 1, SessionTimeout: registry.MaxTTL, OffsetsTopicPartitions: 3,
-		GroupInitialRebalanceDelay: time.Millisecond, OffsetsCommitTimeout: daemontest.Timeout}
+	cfg := daemontest.Defaults(func(c *broker.Config) {
+		c.SessionTimeout = registry.MaxTTL
+		c.OffsetsTopicPartitions = 3
+		c.GroupInitialRebalanceDelay = time.Millisecond
+		c.OffsetsCommitTimeout = daemontest.Timeout
+	})
 	err := daemontest.Share(cfg, func(d *broker.Daemon) {
 		store, err := etcdclient.Open(context.Background(), etcdclient.Options{Endpoints: d.EtcdEndpoints()})
 		if err != nil {

@@ -21,6 +21,7 @@ import (
 	"github.com/muster-io/muster/internal/inspect/doctor"
 	"github.com/muster-io/muster/internal/inspect/page"
 	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
@@ -179,8 +180,15 @@ func TestProcessWithoutTheKey(t *testing.T) {
 	parallel(t)
 	g := newGuarded(t)
 	carol, alice := g.keyless(), g.as("alice", "")[1:]
-	upstreamtest.Start(t, broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", ACLs: "enforce", SessionTimeout: registry.MaxTTL, Root: "/kc/prod",
-		OffsetsTopicPartitions: 1, Etcd: etcdclient.Options{Endpoints: []string{g.endpoint}, User: "alice", Password: "alice's"}})
+	upstreamtest.Start(t, daemontest.Defaults(func(c *broker.Config) {
+		c.DataDir = t.TempDir()
+		c.Listen = "127.0.0.1:0"
+		c.ACLs = "enforce"
+		c.SessionTimeout = registry.MaxTTL
+		c.Root = "/kc/prod"
+		c.OffsetsTopicPartitions = 1
+		c.Etcd = etcdclient.Options{Endpoints: []string{g.endpoint}, User: "alice", Password: "alice's"}
+	}))
 	does := func(user []string, want int, command string, parts ...string) {
 		t.Helper()
 		status, out, stderr := spawn(t, "first\nsecond\n", append(strings.Fields(command), user...)...)

@@ -28,8 +28,16 @@ type trio struct {
 func startTrio(t *testing.T, edit func(*broker.Config)) *trio {
 	c := &trio{front: &front{t: t, etcd: registrytest.Start(t).Endpoint}}
 	for id := range int32(3) {
-		cfg := broker.Config{ID: id + 1, DataDir: daemontest.Dir(t), Listen: daemontest.Address(t), HTTP: "127.0.0.1:0", SessionTimeout: registry.MaxTTL,
-			OffsetsCommitTimeout: upstreamtest.Patience, OffsetsTopicPartitions: 3, GroupInitialRebalanceDelay: -1}
+		cfg := daemontest.Defaults(func(c *broker.Config) {
+			c.ID = id + 1
+			c.DataDir = daemontest.Dir(t)
+			c.Listen = daemontest.Address(t)
+			c.HTTP = "127.0.0.1:0"
+			c.SessionTimeout = registry.MaxTTL
+			c.OffsetsCommitTimeout = upstreamtest.Patience
+			c.OffsetsTopicPartitions = 3
+			c.GroupInitialRebalanceDelay = 0
+		})
 		cfg.Etcd.Endpoints = []string{c.etcd}
 		edit(&cfg)
 		c.daemons = append(c.daemons, upstreamtest.Start(t, cfg))

@@ -20,8 +20,14 @@ import (
 func TestCommandsRefuseAnotherCluster(t *testing.T) {
 	parallel(t)
 	start := func() *upstreamtest.Daemon {
-		return upstreamtest.Start(t, broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", SessionTimeout: registry.MaxTTL, OffsetsTopicPartitions: 1,
-			EtcdListenClient: "http://" + daemontest.Address(t), EtcdListenPeer: "http://" + daemontest.Address(t)})
+		return upstreamtest.Start(t, daemontest.Defaults(func(c *broker.Config) {
+			c.DataDir = t.TempDir()
+			c.Listen = "127.0.0.1:0"
+			c.SessionTimeout = registry.MaxTTL
+			c.OffsetsTopicPartitions = 1
+			c.EtcdListenClient = "http://" + daemontest.Address(t)
+			c.EtcdListenPeer = "http://" + daemontest.Address(t)
+		}))
 	}
 	server, laptop := start(), start()
 	at := func(t *testing.T, d *upstreamtest.Daemon, want int, stdin, command string) string {

@@ -21,9 +21,21 @@ func TestPageNamesNoUserOrACL(t *testing.T) {
 	t.Parallel()
 	h, node, authority := New(), certs.New(t, "etcd"), certs.New(t, "clients")
 	old := authority.Issue(t, "node", func(c *x509.Certificate) { c.NotBefore = time.Now().AddDate(-1, 0, 0) })
-	d := daemontest.Start(t, broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", SessionTimeout: patience, HTTP: "127.0.0.1:0", Page: h,
-		EtcdListenClient: "https://" + daemontest.Address(t), EtcdListenPeer: "https://" + daemontest.Address(t), Etcd: etcdclient.Options{CACert: node.Cert, Cert: node.Cert, Key: node.Key},
-		ACLs: "enforce", Listeners: []string{"m=MTLS://127.0.0.1:0"}, TLSCert: old.Cert, TLSKey: old.Key, TLSCACert: authority.Cert})
+	d := daemontest.Start(t, daemontest.Defaults(func(c *broker.Config) {
+		c.DataDir = t.TempDir()
+		c.Listen = "127.0.0.1:0"
+		c.SessionTimeout = patience
+		c.HTTP = "127.0.0.1:0"
+		c.Page = h
+		c.EtcdListenClient = "https://" + daemontest.Address(t)
+		c.EtcdListenPeer = "https://" + daemontest.Address(t)
+		c.Etcd = etcdclient.Options{CACert: node.Cert, Cert: node.Cert, Key: node.Key}
+		c.ACLs = "enforce"
+		c.Listeners = []string{"m=MTLS://127.0.0.1:0"}
+		c.TLSCert = old.Cert
+		c.TLSKey = old.Key
+		c.TLSCACert = authority.Cert
+	}))
 	h.Start(Sources{Observer: d.Observer(), Store: d.Registry(), Dialer: d.Dialer()})
 	t.Cleanup(h.Close)
 	_, err := d.Registry().Txn(t.Context(), registry.Txn{Then: []registry.Op{

@@ -27,8 +27,15 @@ func TestPageReachesItsDaemonAtTheListener(t *testing.T) {
 			conn.Close()
 		}
 	})
-	d := daemontest.Start(t, broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", Advertise: outside.Addr().String(),
-		SessionTimeout: patience, OffsetsTopicPartitions: 1, EtcdListenClient: "http://" + daemontest.Address(t), EtcdListenPeer: "http://" + daemontest.Address(t)})
+	d := daemontest.Start(t, daemontest.Defaults(func(c *broker.Config) {
+		c.DataDir = t.TempDir()
+		c.Listen = "127.0.0.1:0"
+		c.Advertise = outside.Addr().String()
+		c.SessionTimeout = patience
+		c.OffsetsTopicPartitions = 1
+		c.EtcdListenClient = "http://" + daemontest.Address(t)
+		c.EtcdListenPeer = "http://" + daemontest.Address(t)
+	}))
 	defer func() { must(t, d.Close()) }()
 
 	// Offsets in both stores give the doctor a reason for each of its questions.

@@ -70,12 +70,18 @@ func TestPageWithTLSAndLogin(t *testing.T) {
 
 func TestSettingsOfThePageAreChecked(t *testing.T) {
 	for want, cfg := range map[string]broker.Config{
-		"--http-tls needs --http ":        {HTTPTLS: true},
-		"--http-login needs --http ":      {HTTPLogin: true},
-		"--http-tls needs --tls-cert":     {HTTP: "127.0.0.1:0", HTTPTLS: true},
-		"--http-login needs --http-tls":   {HTTP: "0.0.0.0:0", HTTPLogin: true},
-		`--cluster-name "a\nb": want`:     {ClusterName: "a\nb"},
-		"at most 64 printable characters": {ClusterName: strings.Repeat("x", 65)},
+		"--http-tls needs --http ":   daemontest.Defaults(func(c *broker.Config) { c.HTTPTLS = true }),
+		"--http-login needs --http ": daemontest.Defaults(func(c *broker.Config) { c.HTTPLogin = true }),
+		"--http-tls needs --tls-cert": daemontest.Defaults(func(c *broker.Config) {
+			c.HTTP = "127.0.0.1:0"
+			c.HTTPTLS = true
+		}),
+		"--http-login needs --http-tls": daemontest.Defaults(func(c *broker.Config) {
+			c.HTTP = "0.0.0.0:0"
+			c.HTTPLogin = true
+		}),
+		`--cluster-name "a\nb": want`:     daemontest.Defaults(func(c *broker.Config) { c.ClusterName = "a\nb" }),
+		"at most 64 printable characters": daemontest.Defaults(func(c *broker.Config) { c.ClusterName = strings.Repeat("x", 65) }),
 	} {
 		cfg.DataDir, cfg.Listen = t.TempDir(), "127.0.0.1:0"
 		cfg.EtcdListenClient, cfg.EtcdListenPeer = "http://"+daemontest.Address(t), "http://"+daemontest.Address(t)

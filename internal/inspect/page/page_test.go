@@ -92,8 +92,16 @@ func wantAnswer(t *testing.T, res *http.Response, status int, start string) {
 
 func startDaemon(t *testing.T, address string, httpPage bool) (url string) {
 	h := New()
-	d := daemontest.Start(t, broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", SessionTimeout: patience,
-		EtcdListenClient: "http://" + daemontest.Address(t), EtcdListenPeer: "http://" + daemontest.Address(t), HTTP: address, Page: h, HTTPPage: httpPage})
+	d := daemontest.Start(t, daemontest.Defaults(func(c *broker.Config) {
+		c.DataDir = t.TempDir()
+		c.Listen = "127.0.0.1:0"
+		c.SessionTimeout = patience
+		c.EtcdListenClient = "http://" + daemontest.Address(t)
+		c.EtcdListenPeer = "http://" + daemontest.Address(t)
+		c.HTTP = address
+		c.Page = h
+		c.HTTPPage = httpPage
+	}))
 	h.Start(Sources{Observer: d.Observer(), Store: d.Registry()})
 	t.Cleanup(h.Close)
 	_, port, _ := net.SplitHostPort(d.HTTPAddress())
@@ -128,7 +136,11 @@ func TestBeyondLoopbackNeedsTheFlag(t *testing.T) {
 	wantAnswer(t, request(t, "GET", url+"/", "Host", "example.test"), 200, "<!doctype html>")
 	wantAnswer(t, request(t, "GET", url+"/events", "Host", "example.test"), 200, "data: {")
 
-	if _, err := daemontest.TryStart(t, broker.Config{DataDir: t.TempDir(), Listen: "127.0.0.1:0", HTTPPage: true}); !strings.Contains(fmt.Sprint(err), "--http-page needs --http") {
+	if _, err := daemontest.TryStart(t, daemontest.Defaults(func(c *broker.Config) {
+		c.DataDir = t.TempDir()
+		c.Listen = "127.0.0.1:0"
+		c.HTTPPage = true
+	})); !strings.Contains(fmt.Sprint(err), "--http-page needs --http") {
 		t.Errorf("without --http: %v", err)
 	}
 }

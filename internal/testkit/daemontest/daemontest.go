@@ -20,17 +20,23 @@ import (
 // disk, so a test that wants a session lost revokes the lease.
 const Timeout = 30 * time.Second
 
+// Defaults returns the settings of muster server, as edit changes them.
+func Defaults(edit func(*broker.Config)) broker.Config {
+	cfg := broker.DefaultConfig()
+	edit(&cfg)
+	return cfg
+}
+
 // Config returns the settings of daemon 1 with an embedded etcd, a new directory and free ports.
 func Config(t testing.TB) broker.Config {
-	return broker.Config{
-		ID:                   1,
-		DataDir:              Dir(t),
-		Listen:               "127.0.0.1:0",
-		EtcdListenClient:     "http://" + Address(t),
-		EtcdListenPeer:       "http://" + Address(t),
-		SessionTimeout:       Timeout,
-		OffsetsCommitTimeout: Timeout,
-	}
+	cfg := broker.DefaultConfig()
+	cfg.DataDir = Dir(t)
+	cfg.Listen = "127.0.0.1:0"
+	cfg.EtcdListenClient = "http://" + Address(t)
+	cfg.EtcdListenPeer = "http://" + Address(t)
+	cfg.SessionTimeout = Timeout
+	cfg.OffsetsCommitTimeout = Timeout
+	return cfg
 }
 
 // Dir returns a data directory. Benchmarks and the soak run get one on disk. The short run would

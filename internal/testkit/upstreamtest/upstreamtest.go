@@ -33,7 +33,7 @@ func Config(t testing.TB, kafka *kfake.Cluster) broker.Config {
 	cfg := daemontest.Config(t)
 	cfg.Kafka = kafka.ListenAddrs()
 	cfg.OffsetsTopicPartitions = 3
-	cfg.GroupInitialRebalanceDelay = -1
+	cfg.GroupInitialRebalanceDelay = 0
 	return cfg
 }
 

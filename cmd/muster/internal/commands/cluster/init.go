@@ -120,7 +120,7 @@ func initCluster(_ context.Context, c *cli.Command) error {
 
 // nodeSettings returns the flags that go into muster.conf. It refuses what the daemons would refuse.
 func nodeSettings(c *cli.Command, nodes []clusterdir.Node) (list []clusterdir.Setting, err error) {
-	cfg := broker.Config{DataDir: "data", Listen: "127.0.0.1:9092"}
+	cfg := broker.DefaultConfig()
 	if err := settings.Read(c, passedSettings(&cfg)); err != nil {
 		return nil, err
 	}

@@ -137,7 +137,12 @@ func Config(c *cli.Command) (broker.Config, error) {
 	if err != nil {
 		return cfg, err
 	}
-	cfg = broker.Config{Etcd: options, Root: root, ExplicitRoot: c.IsSet("registry-root"), Waiting: process.NotifyWaiting, Logger: log}
+	cfg = broker.DefaultConfig()
+	cfg.Etcd = options
+	cfg.Root = root
+	cfg.ExplicitRoot = c.IsSet("registry-root")
+	cfg.Waiting = process.NotifyWaiting
+	cfg.Logger = log
 	err = settings.Read(c, cfg.Settings())
 	return cfg, err
 }
