@@ -11,7 +11,7 @@ import (
 )
 
 // process is the context of the reads whose callers have none. It is global as the signals are that end it:
-// settings, certificates and passwords are read in many places, also behind released functions.
+// settings, certificates and passwords are read in many places, also by callbacks of libraries.
 var process atomic.Pointer[context.Context]
 
 // InterruptWith makes the end of ctx end the waits of Read, ReadBinary and ReadPassword. It is for a

@@ -2,7 +2,6 @@ package textfile
 
 import (
 	"errors"
-	"io"
 	"strings"
 	"testing"
 	"testing/iotest"
@@ -33,15 +32,5 @@ func TestReaderKeepsLineEnds(t *testing.T) {
 	in := iotest.OneByteReader(strings.NewReader("\xff\xfe\xe9\x00\r\x00\n\x00"))
 	if err := iotest.TestReader(NewReader(in), []byte("é\r\n")); err != nil {
 		t.Error(err)
-	}
-}
-
-func TestReaderDoesNotWaitForMoreInput(t *testing.T) {
-	for _, in := range []string{"\n", "\xff\xfe\n\x00"} {
-		r, w := io.Pipe()
-		go io.WriteString(w, in)
-		if n, err := NewReader(r).Read(make([]byte, 16)); n != 1 || err != nil {
-			t.Errorf("%q: read %d bytes, %v", in, n, err)
-		}
 	}
 }

@@ -26,14 +26,15 @@ const (
 	// The input is read in chunks of at most chunkBytes, and chunksAhead of them before they are asked for.
 	chunkBytes  = 64 << 10
 	chunksAhead = 32
-	// sniffBytes of the input decide whether it is UTF-16.
-	sniffBytes = 512
 
 	byteOrderMark = "\ufeff"
+	noteUTF16     = "converted UTF-16 to UTF-8; --raw keeps the bytes"
 )
 
 // ErrPause says that the time has come before the next line.
 var ErrPause = errors.New("the input has paused")
+
+var errNotUTF16 = errors.New("the input begins with the byte-order mark of UTF-16, but is no such text: save it as UTF-8, or pass --raw to keep its bytes")
 
 // Lines splits an input into lines.
 type Lines struct {
@@ -65,6 +66,11 @@ func ReadLines(ctx context.Context, in io.Reader, raw bool, checkSize func(int) 
 		for err := error(nil); err == nil; note = "" {
 			var n int
 			n, err = in.Read(buffer)
+			// Binary data that begins like UTF-16 may decode, but then it lacks even a line end.
+			isBinary := note == noteUTF16 && n > 0 && !bytes.ContainsFunc(buffer[:n], func(r rune) bool { return r < utf8.RuneSelf })
+			if isBinary || errors.Is(err, textfile.ErrEncoding) {
+				n, note, err = 0, "", errNotUTF16
+			}
 			select {
 			case chunks <- chunk{bytes.Clone(buffer[:n]), note, err}:
 			case <-ctx.Done():
@@ -138,42 +144,24 @@ func (l *Lines) takeLine() []byte {
 	return line
 }
 
-// decodeInput honours a byte-order mark, unless the input is binary and only begins like UTF-16.
+// decodeInput honours a byte-order mark. Input without one is not given to the decoder, which would hold
+// back a short first line from a terminal until it has seen three bytes.
 func decodeInput(in *bufio.Reader) (r io.Reader, note string) {
-	// Wait for no more than the first line: the input may be a terminal.
-	var head []byte
-	var err error
-	marked := false
-	for err == nil && len(head) < sniffBytes && (!bytes.Contains(head, []byte("\n")) || marked && !endsUTF16Line(head)) {
-		head, err = in.Peek(len(head) + 1)
-		marked = bytes.HasPrefix(head, []byte("\xff\xfe")) || bytes.HasPrefix(head, []byte("\xfe\xff"))
+	head, err := in.Peek(1)
+	if err == nil && head[0] >= byteOrderMark[0] {
+		head, err = in.Peek(len(byteOrderMark))
 	}
 	r = in
 	if err == io.EOF {
-		r = bytes.NewReader(head) // a terminal reports the end only once
+		r = bytes.NewReader(head) // A terminal reports the end only once.
 	}
 	switch {
-	case bytes.HasPrefix(head, []byte(byteOrderMark)):
+	case string(head) == byteOrderMark:
 		return textfile.NewReader(r), "removed a byte-order mark; --raw keeps it"
-	case marked && isUTF16Text(head):
-		return textfile.NewReader(r), "converted UTF-16 to UTF-8; --raw keeps the bytes"
-	case marked:
-		return r, "the input has a byte-order mark but is not UTF-16 text, so it is not converted"
+	case textfile.HasUTF16Mark(head):
+		return textfile.NewReader(r), noteUTF16
 	}
 	return r, ""
-}
-
-func endsUTF16Line(head []byte) bool {
-	return len(head)%2 == 0 && (bytes.HasSuffix(head, []byte("\n\x00")) || bytes.HasSuffix(head, []byte("\x00\n")))
-}
-
-// isUTF16Text reports whether head decodes, has some ASCII, if only a newline, and has no NUL.
-func isUTF16Text(head []byte) bool {
-	text, err := textfile.Decode(head)
-	if errors.Is(err, textfile.ErrEncoding) && len(head) == sniffBytes {
-		text, err = textfile.Decode(head[:sniffBytes-2]) // head may end within a character
-	}
-	return err == nil && bytes.IndexByte(text, 0) < 0 && (len(text) == 0 || bytes.ContainsFunc(text, func(r rune) bool { return r < utf8.RuneSelf }))
 }
 
 var separatorEscape = regexp.MustCompile(`\\([tnr]|x[[:xdigit:]]{2})`)

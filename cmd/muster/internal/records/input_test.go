@@ -70,3 +70,16 @@ func TestPauseKeepsTheLineThatHasBegun(t *testing.T) {
 		}
 	})
 }
+
+func TestFirstLineDoesNotWaitForMoreInput(t *testing.T) {
+	for _, in := range []string{"\n", "\ufeff\n", "\xff\xfe\n\x00"} {
+		bubble.Test(t, func(t *testing.T) {
+			r, w := io.Pipe()
+			defer w.Close()
+			go func() { _, _ = io.WriteString(w, in) }()
+			if line, err := ReadLines(t.Context(), r, false, anySize).Next(t.Context(), time.After(time.Minute)); len(line) != 0 || err != nil {
+				t.Errorf("%q: got %q and the error %v", in, line, err)
+			}
+		})
+	}
+}
