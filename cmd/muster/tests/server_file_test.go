@@ -4,7 +4,6 @@ package tests
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -20,9 +19,12 @@ import (
 
 func TestConfigFileAsPeopleWriteIt(t *testing.T) {
 	dir := t.TempDir()
-	file, odd, slashed := filepath.Join(dir, "muster.conf"), filepath.Join(dir, "disk #2"), filepath.Join(dir, `a\ b`)
-	if err := errors.Join(os.Mkdir(odd, 0o700), os.Mkdir(slashed, 0o700)); err != nil {
-		t.Fatal(err)
+	file, odd, spaced, slashed := filepath.Join(dir, "muster.conf"), filepath.Join(dir, "disk #2"), filepath.Join(dir, "disk # 2"), filepath.Join(dir, `a\ b`)
+	for _, used := range []string{odd, spaced, slashed} {
+		if err := os.Mkdir(used, 0o700); err != nil {
+			t.Fatal(err)
+		}
+		write(t, filepath.Join(used, "muster.json"), "{}")
 	}
 	for content, want := range map[string]string{
 		"broker-id=7 # node a":                   "{ID:7 ",
@@ -31,7 +33,12 @@ func TestConfigFileAsPeopleWriteIt(t *testing.T) {
 		"\xff\xfe" + strings.Join(strings.Split("node.id=7\r\n", ""), "\x00") + "\x00": "{ID:7 ",
 		"data-dir=a#b":                         "DataDir:a#b Listen:",
 		`data-dir="a #b"`:                      "DataDir:a #b Listen:",
-		"data-dir=" + odd:                      "DataDir:" + odd + " Listen:",
+		"data-dir=" + odd:                      `"#2" may be a comment or the end of the path: put the path in quotes`,
+		"data-dir=a #2":                        "put the path in quotes",
+		"data-dir=a # 2":                       "DataDir:a Listen:",
+		"data-dir=a #the disk":                 "DataDir:a Listen:",
+		"data-dir=" + spaced:                   "the daemon's data is in",
+		`data-dir="` + spaced + `"`:            "DataDir:" + spaced + " Listen:",
 		"auto.create.topics.enable=FALSE":      "AutoCreateTopics:false",
 		"advertised.listeners=PLAINTEXT://h:1": "Advertise:h:1 ",
 		"log.retention.hours=2":                "[retention.ms:7200000]",
@@ -77,7 +84,7 @@ func TestConfigFileAsPeopleWriteIt(t *testing.T) {
 		`data-dir=C:\temp\new`:           `DataDir:C:\temp\new Listen:`,
 		`data-dir=\\host\users`:          `DataDir:\\host\users Listen:`,
 		`data-dir="a\\b"`:                `DataDir:a\\b Listen:`,
-		"data-dir=" + slashed:            "DataDir:" + slashed + " Listen:",
+		"data-dir=" + slashed:            "the daemon's data is in",
 		"data-dir=D:\\\nbroker-id=7":     `{ID:7 DataDir:D:\ Listen:`,
 		"broker-id=7 # D:\\\ndata-dir=a": "{ID:7 DataDir:a Listen:",
 		`kafka-topics=a\.\d+`:            `KafkaTopics:a\.\d+ `,

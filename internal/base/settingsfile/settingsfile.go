@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -16,6 +15,7 @@ import (
 var (
 	quotedValue     = regexp.MustCompile(`^\s*(?:"([^"]*)"|'([^']*)')\s*(?:#.*)?$`)
 	trailingComment = regexp.MustCompile(`\s#.*`)
+	pathFlag        = regexp.MustCompile(`(dir|file|cert|key|socket)$`)
 
 	// freeText matches the flags whose value may have a backslash of its own: paths, names and
 	// regular expressions.
@@ -25,26 +25,22 @@ var (
 	javaText = regexp.MustCompile(`^([^\\]|\\[\\:=#! ]|\\u[[:xdigit:]]{4})*$`)
 )
 
-// Value removes quotes, a trailing comment and escapes, unless they are part of the name of
-// an existing file: a daemon must not leave its data directory for an empty one.
+// Value removes quotes, a trailing comment and escapes. It refuses a path whose end may be a comment or
+// a part of the name, as in "disk #2".
 func Value(raw, flag string) (string, error) {
-	if namesFile(raw) {
-		return strings.TrimSpace(raw), nil
-	}
 	if m := quotedValue.FindStringSubmatch(raw); m != nil {
 		return m[1] + m[2], nil
 	}
-	value := strings.TrimSpace(trailingComment.ReplaceAllString(raw, ""))
-	if freeText.MatchString(flag) && (!javaText.MatchString(value) || namesFile(value)) {
+	comment := trailingComment.FindString(raw)
+	if word := strings.Fields(comment); len(word) == 1 && word[0] != "#" && pathFlag.MatchString(flag) {
+		return "", fmt.Errorf("%.80q may be a comment or the end of the path: put the path in quotes, or a space after the # of a comment", word[0])
+	}
+	value := strings.TrimSpace(strings.TrimSuffix(raw, comment))
+	if freeText.MatchString(flag) && !javaText.MatchString(value) {
 		return value, nil
 	}
 	value, err := textfile.Unescape(value)
 	return strings.TrimSpace(value), err
-}
-
-func namesFile(raw string) bool {
-	_, err := os.Lstat(strings.TrimSpace(raw))
-	return err == nil
 }
 
 // MayEndInBackslash reports whether a backslash at the end of a raw value can be a part of it or of its comment.

@@ -52,6 +52,7 @@ type Line struct {
 	Setting
 	Number     int
 	Key, Value string
+	Written    string // is the value with its quotes, comment and escapes
 }
 
 // Sets names the one value that the line sets. It is empty if the line adds to a list.
@@ -113,7 +114,7 @@ func Parse(text string, names map[string]Setting) (lines []Line, problems []Prob
 			problems = append(problems, Problem{p.Line, fmt.Errorf("%s: %w", key, err)})
 			continue
 		}
-		lines = append(lines, Line{s, p.Line, key, value})
+		lines = append(lines, Line{s, p.Line, key, value, strings.TrimSpace(p.Value)})
 	}
 	return lines, problems
 }

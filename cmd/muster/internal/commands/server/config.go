@@ -57,8 +57,11 @@ func readConfigFile(c *cli.Command) error {
 // unitSettings is the EnvironmentFile of the systemd unit.
 const unitSettings = "/etc/muster/muster.env"
 
+// identityFile is in each data directory in which a daemon has run.
+const identityFile = "muster.json"
+
 func hasRun(c *cli.Command) bool {
-	_, err := os.Stat(filepath.Join(c.String("data-dir"), "muster.json"))
+	_, err := os.Stat(filepath.Join(c.String("data-dir"), identityFile))
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
@@ -164,6 +167,10 @@ func checkValue(c *cli.Command, l configfile.Line, value string) (err error) {
 	case "zookeeper-allow", "listen-allow":
 		_, err = settings.ParseNetworks(l.Flag, []string{value})
 	case "listener", "listener-advertise":
+	case "data-dir": // A daemon must not leave its data for an empty directory.
+		if _, missing := os.Stat(filepath.Join(l.Written, identityFile)); missing == nil && l.Written != value {
+			err = fmt.Errorf("the daemon's data is in %q, as the line is written: put that in quotes, with no comment", l.Written)
+		}
 	default:
 		err = settings.Read(c, slices.DeleteFunc(new(broker.Config).Settings(), func(s broker.Setting) bool { return s.Flag != l.Flag }))
 	}
