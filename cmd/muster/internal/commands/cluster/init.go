@@ -159,7 +159,7 @@ func nodeSettings(c *cli.Command, nodes []clusterdir.Node) (list []clusterdir.Se
 
 // validity returns 0 if --valid-for is no duration.
 func validity(c *cli.Command) time.Duration {
-	if d, ok := cmdline.ParseAge(c.String("valid-for")); ok && !strings.HasPrefix(c.String("valid-for"), "-") {
+	if d, ok := cmdline.ParseAge(c.String("valid-for")); ok {
 		return d
 	}
 	return 0

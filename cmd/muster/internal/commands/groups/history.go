@@ -120,18 +120,11 @@ func historyFilter(c *cli.Command) (f groups.HistoryFilter, err error) {
 		}
 	}
 	if text := c.String("since"); text != "" {
-		ago, errAgo := time.ParseDuration(text)
-		at, errAt := time.Parse(time.RFC3339, text)
-		switch {
-		case errAgo == nil && ago > 0:
-			f.Since = time.Now().Add(-ago)
-		case errAt == nil:
-			f.Since = at
-		default: // the other forms can be misread, so show the result
-			var how string
-			if f.Since, how, err = cmdline.ParseTime(text, time.Now()); err != nil {
-				return f, cmdline.WrongUse("--since %w", err)
-			}
+		var how string
+		if f.Since, how, err = cmdline.ParseTime(text, time.Now()); err != nil {
+			return f, cmdline.WrongUse("--since %w", err)
+		}
+		if _, isAge := cmdline.ParseAge(text); !isAge && how != cmdline.InItsZone { // The other forms can be misread.
 			output.Notice(c, "--since %s is %s (%s)", text, f.Since.UTC().Format(time.RFC3339), how)
 		}
 	}
