@@ -77,7 +77,7 @@ func (p *parser) read(r io.Reader) error {
 	case isJSON && p.unclosed:
 		p.bad.add("JSON", errors.New("it is cut off, or something follows the document"))
 	case isJSON:
-		if err := p.readJSON(newJSONReader(in)); err != nil {
+		if err := p.readJSON(in); err != nil {
 			p.bad = problems{}
 			p.otherJSON = !errors.Is(err, errPartial)
 			p.bad.add("JSON", err)

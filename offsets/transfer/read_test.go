@@ -72,7 +72,9 @@ func TestDoubtfulFilesRefused(t *testing.T) {
 		{"GROUP, TOPIC, PARTITION, CURRENT OFFSET\ng, t, 1, unknown\n", "no offsets"},
 		{"/\x00c\x00", "UTF-16"},
 		{`{"version":1,"offsets":[{"group":"g","topic":"t","partition":0,"offset":null}]}`, "offset"},
-		{`{"version":1,"offsets":[{"group":7}]}`, `"offsets.group" cannot be`},
+		{`{"version":1,"offsets":[{"group":7}]}`, `"group" cannot be a number`},
+		{`{"version":1,"group":"g","offsets":[{"topic":"t"}]}`, `unknown field "group"`},
+		{"{\"version\":1,\"offsets\":[{\"group\":\"g\xff\",\"topic\":\"t\"}]}", "UTF-8"},
 	} {
 		got, _, err := transfer.Parse(strings.NewReader(c[0]), "")
 		if got != nil || !errors.Is(err, transfer.ErrFormat) || !strings.Contains(err.Error(), c[1]) {

@@ -3,24 +3,19 @@ package transfer
 import (
 	"bufio"
 	"bytes"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"strings"
-	"unicode/utf8"
 )
 
 // A file is read piece by piece, so that a wrong one is refused early and in little memory.
 const (
-	// maxPiece bounds a line, a row and a value of JSON other than the list of offsets.
+	// maxPiece bounds a line, a row, and the JSON from one entry to the end of the next.
 	maxPiece = 1 << 20
 	// maxFiller bounds the text between two offsets, such as comments.
 	maxFiller = 16 << 20
 	// The search for further problems ends after this many, or this far behind the first.
 	maxCounted, maxAfterProblem = 10_000, 1 << 20
-	// maxMembers bounds the fields of a JSON document, outside of its lists.
-	maxMembers = 1000
 )
 
 var errFiller = fmt.Errorf("%d MiB before it have no offset", maxFiller>>20)
@@ -92,94 +87,4 @@ func (w *patience) ends(offset int64, found, problems int) (ends bool, err error
 		return true, errFiller
 	}
 	return false, nil
-}
-
-var errLongValue = fmt.Errorf("a value is longer than %d MiB; want the output of offsets export, show or lag", maxPiece>>20)
-
-// A jsonReader reads a document value by value, and knows the line that it has reached.
-type jsonReader struct {
-	*json.Decoder
-	in       io.Reader
-	read     int64 // the bytes that the decoder has got
-	newlines int   // among them
-	ended    bool  // the decoder has wanted more than there is
-	mark     int64 // where the current value begins
-}
-
-func newJSONReader(in io.Reader) *jsonReader {
-	r := &jsonReader{in: in}
-	r.Decoder = json.NewDecoder(r)
-	r.UseNumber()
-	return r
-}
-
-// Read serves the decoder, which would keep a value of any length in memory.
-func (r *jsonReader) Read(p []byte) (int, error) {
-	if r.read-r.mark > maxPiece {
-		return 0, errLongValue
-	}
-	n, err := r.in.Read(p[:min(len(p), 64<<10)])
-	r.read += int64(n)
-	r.ended = n == 0 && err == io.EOF
-	r.newlines += bytes.Count(p[:n], []byte("\n"))
-	return n, err
-}
-
-// unread returns what the decoder has got and not decoded, and the line in which that begins.
-func (r *jsonReader) unread() (text []byte, line int) {
-	text, _ = io.ReadAll(r.Buffered())
-	return text, 1 + r.newlines - bytes.Count(text, []byte("\n"))
-}
-
-func (r *jsonReader) token() (json.Token, error) {
-	r.mark = r.InputOffset()
-	token, err := r.Token()
-	return token, r.explain(err)
-}
-
-func (r *jsonReader) value() (raw json.RawMessage, err error) {
-	r.mark = r.InputOffset()
-	if err := r.Decode(&raw); err != nil {
-		return nil, r.explain(err)
-	}
-	if !utf8.Valid(raw) { // the decoder would change the names
-		return nil, errors.New("it is not valid UTF-8; save it as UTF-8")
-	}
-	return raw, nil
-}
-
-// explain words an error of the decoder in terms of the file.
-func (r *jsonReader) explain(err error) error {
-	syntax, isSyntax := errors.AsType[*json.SyntaxError](err)
-	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || isSyntax && r.ended {
-		return errors.New("it is cut off")
-	}
-	if !isSyntax && !errors.Is(err, errLongValue) {
-		return err
-	}
-	text, line := r.unread()
-	if isSyntax {
-		fault := int64(len(text)) - (r.read - syntax.Offset) - 1 // the offset counts the wrong byte
-		line += bytes.Count(text[:max(fault, 0)], []byte("\n"))
-	}
-	return fmt.Errorf("line %d: %w", line, err)
-}
-
-// decode stores the value that r has just read, and reports errors in terms of the file instead of Go's
-// types. path is what precedes the names of the value's fields.
-func (r *jsonReader) decode(raw []byte, path string, into any, strict bool) error {
-	dec := json.NewDecoder(bytes.NewReader(raw))
-	if strict {
-		dec.DisallowUnknownFields()
-	}
-	err := dec.Decode(into)
-	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		_, line := r.unread()
-		line -= bytes.Count(raw[min(int(e.Offset), len(raw)):], []byte("\n"))
-		return fmt.Errorf("line %d: %q cannot be of type %s", line, strings.Trim(path+"."+e.Field, "."), e.Value)
-	}
-	if err != nil {
-		return fmt.Errorf("want the output of offsets export, show or lag: %.200s", strings.TrimPrefix(err.Error(), "json: "))
-	}
-	return nil
 }

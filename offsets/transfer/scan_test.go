@@ -40,7 +40,7 @@ func TestAWrongFileIsRefusedBeforeItsEnd(t *testing.T) {
 		{"g,t,0,5\n\"", "a cell\n", "quote is not closed"},
 		{`{"data":[`, `{"a":1},`, "longer than 1 MiB"},
 		{`{"a":"`, "a", "longer than 1 MiB"},
-		{"{", `"a":1,`, `unknown field "a"`},
+		{"{", `"a":1,`, "duplicate"},
 		{"", `{"topic":"t","value":"v"}` + "\n", "something follows"},
 		{`{"version":1,"offsets":[`, `{"a":1},`, `unknown field "a"`},
 		{`{"version":1,"offsets":[`, `{"topic":"/"},`, "entry 1"},
@@ -94,7 +94,7 @@ func TestJSONIsReadInAnyOrderAndBlamedByLine(t *testing.T) {
 		"{\"version\":1,\n\"offsets\":[\n{\"group\":\"g\",\"topic\":\"t\"},\n{\n\"group\":7\n}\n]}":      "line 5",
 		"{\"version\":1,\n\"offsets\":[\n{\"group\":\"g\",\"topic\":\"t\"},\n{\n\"group\" 7\n}\n]}":      "line 5",
 		"{\"version\":1,\n\"offsets\":[\n{\"group\":\"g\",\"topic\":\"t\"}\n{\n\"group\":7\n}\n]}":       "line 4",
-		`{"version":1,"offsets":{}}`: `"offsets" cannot be of type object`,
+		`{"version":1,"offsets":{}}`: `"offsets" cannot be an object`,
 		`{"version":1,"offsets":[`:   "cut off",
 		`{"version":1`:               "cut off",
 	} {
