@@ -2,8 +2,18 @@ package logqueue
 
 import (
 	"bytes"
+	"io"
 	"log/slog"
+	"os"
+
+	"github.com/coreos/go-systemd/v22/journal"
 )
+
+// isJournal reports whether log is systemd's journal.
+func isJournal(log io.Writer) bool {
+	is, _ := journal.StderrIsJournalStream() // After an error, the lines have no priorities.
+	return is && log == io.Writer(os.Stderr)
+}
 
 // withPriority starts each line of text with the priority of level, if the log is the journal.
 // The journal removes that prefix.

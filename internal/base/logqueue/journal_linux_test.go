@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// writeEachKind returns the starts of the lines in a log. stream makes JOURNAL_STREAM of the log's device and inode.
+// writeEachKind returns the starts of the lines in a log. stream makes JOURNAL_STREAM of stderr's device and inode.
 func writeEachKind(t *testing.T, stream func(device, inode uint64) string) string {
 	file, err := os.Create(filepath.Join(t.TempDir(), "log"))
 	if err != nil {
@@ -19,11 +19,15 @@ func writeEachKind(t *testing.T, stream func(device, inode uint64) string) strin
 	}
 	defer file.Close()
 	var stat syscall.Stat_t
-	if err := syscall.Stat(file.Name(), &stat); err != nil {
+	if err := syscall.Fstat(syscall.Stderr, &stat); err != nil {
 		t.Fatal(err)
 	}
 	t.Setenv("JOURNAL_STREAM", stream(uint64(stat.Dev), stat.Ino))
-	q := New(file)
+	q := New(os.Stderr)
+	q.log = file // The queue has looked at stderr, and the test reads what it writes.
+	if New(file).journal {
+		t.Error("a log beside stderr counts as the journal")
+	}
 	log := slog.New(q.Handler(&slog.HandlerOptions{Level: slog.LevelDebug}, "audit")).With("level", "ERROR")
 	log.Debug("a")
 	log.Info("b level=ERROR")
