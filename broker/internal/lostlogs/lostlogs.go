@@ -351,7 +351,7 @@ func searchGroups(ctx context.Context, client *groupapi.Client, groups []groupap
 	// A start offset is stored on the disk of its log. If it is lost too, the group skips to the log's end.
 	for group, shares := range client.DescribeShares(ctx, 0, sharing...) {
 		if shares.Err != nil {
-			return fmt.Errorf("share group %s: %w", safetext.Cite(group), shares.Err)
+			return fmt.Errorf("share group %s: %w", group, shares.Err)
 		}
 		for p := range shares.Partitions {
 			if log := lost[p]; log != nil {

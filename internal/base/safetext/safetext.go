@@ -30,28 +30,13 @@ func EscapeJSON(s string) string {
 	})
 }
 
-// Name returns a name for a message. It quotes what Field or Cite would quote.
-func Name(s string) string { return Cite(Field(s)) }
-
-// Field returns s as a Go string literal if it needs escapes or has white space at either
-// end, and otherwise unchanged.
-func Field(s string) string {
+// Name returns a name for a message or a table. It is a Go string literal if s needs escapes or has white
+// space at either end.
+func Name(s string) string {
 	if Escape(s) != s || strings.TrimSpace(s) != s {
 		return strconv.Quote(s)
 	}
 	return s
-}
-
-// Cite returns a user's text for a message: as a Go string literal if it reads like one of Muster's
-// commands, and otherwise unchanged. The tools add their cluster's flags to each command outside quotes.
-func Cite(s string) string {
-	if !strings.Contains(s, "muster ") {
-		return s
-	}
-	if literal, _ := strconv.QuotedPrefix(s); literal == s && s[0] == '"' {
-		return s
-	}
-	return strconv.Quote(s)
 }
 
 // Partition returns a partition's name as messages spell it and as --topic takes it, such as orders:7.

@@ -94,7 +94,7 @@ func Progress(c groupapi.Classic) string {
 		text = "waiting for a client that has asked for a member id"
 	}
 	if c.Reason != "" {
-		text = safetext.Cite(c.Reason) + "; " + text
+		text = c.Reason + "; " + text
 	}
 	return text
 }
@@ -103,5 +103,5 @@ const shownNames = 3
 
 // Names joins the first few ids and counts the others.
 func Names(ids []string) string {
-	return safetext.Cite(safetext.List(ids, shownNames))
+	return safetext.List(ids, shownNames)
 }

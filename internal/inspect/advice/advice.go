@@ -58,6 +58,30 @@ func (c Commands) With(flag, value string) Commands {
 // Plain returns a command without an argument.
 func (c Commands) Plain(words string) string { return "muster " + words + c.flags }
 
+// Whole returns a command that is written out, and has no "--", with the flags.
+func (c Commands) Whole(command string) string { return command + c.flags }
+
+// FlagsNote names the flags that the commands in text lack, or is empty. Most sentences come from a library
+// or a daemon that does not know how its reader reaches the cluster, and without the flags a command
+// would address another one.
+func (c Commands) FlagsNote(text string) string {
+	switch {
+	case c.Config != "" && strings.Count(text, "muster recover") > strings.Count(text, "muster recover --config"):
+		return "on this node, muster recover needs --config " + safetext.ShellWord(c.Config)
+	case c.flags != "" && strings.Count(text, "muster ") > strings.Count(text, c.flags):
+		return "to reach this cluster, a command needs" + c.flags
+	}
+	return ""
+}
+
+// WithFlagsNote returns a sentence with its FlagsNote.
+func (c Commands) WithFlagsNote(text string) string {
+	if note := c.FlagsNote(text); note != "" {
+		return text + " (" + note + ")"
+	}
+	return text
+}
+
 // On returns a command with one argument, or "" if no shell can pass that argument.
 func (c Commands) On(words, argument string) string {
 	switch {

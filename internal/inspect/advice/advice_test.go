@@ -56,26 +56,23 @@ func TestCommandFlags(t *testing.T) {
 	}
 }
 
-func TestComplete(t *testing.T) {
+func TestFlagsNote(t *testing.T) {
+	const flags, config = " (to reach this cluster, a command needs --registry-root /prod)", " (on this node, muster recover needs --config 'a b.conf')"
 	c := New(nil, "/prod")
-	for _, marked := range []string{ // @ is where the flags belong
-		"to restore: muster offsets undo shop@",
-		"run muster offsets migrate rollback g@ and muster offsets migrate advance g@; then wait",
-		"run muster registry compact@, then look (see: muster registry doctor --fix@)\nmuster status@",
-		"muster offsets reset 'muster status; it'\\''s' --topic t:1 --execute@",
-		"muster offsets delete g@ --topic and",
-		"muster offsets undo@ shop.",
-		"muster offsets migrate status-page@",
-		"muster groups describe@ -- -g",
-		"muster topics describe@ shows the replicas",
-		`the record is "muster status now"`,
-		"muster users alter --help; muster server; muster recover; the muster command",
+	c.Config = "a b.conf"
+	for text, note := range map[string]string{
+		"to restore: muster offsets undo shop":                  flags,
+		c.Plain("status") + ", then muster registry doctor":     flags,
+		c.Plain("status") + ", then " + c.On("groups ls", "-g"): "",
+		"the group is stable":                                   "",
+		"run muster recover":                                    config,
 	} {
-		want := strings.ReplaceAll(marked, "@", " --registry-root /prod")
-		for _, text := range []string{strings.ReplaceAll(marked, "@", ""), want} {
-			if got := c.Complete(text); got != want {
-				t.Errorf("Complete(%q) = %q, want %q", text, got, want)
-			}
+		got := c.WithFlagsNote(text)
+		if got != text+note {
+			t.Errorf("got %q, want %q", got, text+note)
+		}
+		if got := New(nil, "/").WithFlagsNote(text); got != text {
+			t.Errorf("the default cluster needs no flags, but got %q", got)
 		}
 	}
 }

@@ -96,7 +96,6 @@ func (c *checker) checkPlacement(name string, g *keys.Group, l *groups.Layout) {
 		if p.Since != nil {
 			since = " since " + p.Since.UTC().Format(time.RFC3339)
 		}
-		p.Member, p.Host, p.Reason = safetext.Cite(p.Member), safetext.Cite(p.Host), safetext.Cite(p.Reason)
 		texts = append(texts, p.Kind+since+": "+p.Text())
 	}
 	if len(texts) > 0 {

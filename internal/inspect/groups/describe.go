@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
@@ -202,11 +201,11 @@ func Describe(ctx context.Context, st registry.Store, root registry.Root, group 
 	// The registry comes first, because a silent broker may use up the caller's time.
 	side, err := cutover.ReadGroup(ctx, st, root, group)
 	if err != nil {
-		return nil, nil, fmt.Errorf("describe group %s: %w", safetext.Cite(group), err)
+		return nil, nil, fmt.Errorf("describe group %s: %w", group, err)
 	}
 	kvs, topics, revision, err := listWithTopics(ctx, st, root, group, topic != nil || side != nil)
 	if err != nil {
-		return nil, nil, fmt.Errorf("describe group %s: %w", safetext.Cite(group), err)
+		return nil, nil, fmt.Errorf("describe group %s: %w", group, err)
 	}
 	read := keys.ReadReaders
 	if ids := root.Group(group).IDs(); slices.ContainsFunc(kvs, func(kv registry.KV) bool { return strings.HasPrefix(kv.Key, ids) }) {
@@ -240,9 +239,9 @@ func Describe(ctx context.Context, st registry.Store, root registry.Root, group 
 	case len(kvs) > 0 || len(at.inTopic)+len(at.pending) > 0 || l.kind.IsKafka() || side.Reported():
 	case index.AnyInKafka && isAwaited(ctx, topic, group):
 	case at.topicErr != nil:
-		return nil, nil, fmt.Errorf("group %s is not in the registry, and its %w", safetext.Cite(group), at.topicErr)
+		return nil, nil, fmt.Errorf("group %s is not in the registry, and its %w", group, at.topicErr)
 	default:
-		return nil, nil, fmt.Errorf("describe group %s: %w: %s%s", safetext.Cite(group), ErrNotFound, safetext.Cite(group), side.Absence())
+		return nil, nil, fmt.Errorf("describe group %s: %w: %s%s", group, ErrNotFound, group, side.Absence())
 	}
 	at.inRegistry = l.keys.Offsets
 	if at.topicErr != nil {
@@ -277,7 +276,7 @@ func listWithTopics(ctx context.Context, st registry.Store, root registry.Root, 
 		return nil, nil, 0, err
 	}
 	if len(kvs) == 0 && !elsewhere {
-		return nil, nil, 0, fmt.Errorf("%w: %s", ErrNotFound, safetext.Cite(group))
+		return nil, nil, 0, fmt.Errorf("%w: %s", ErrNotFound, group)
 	}
 	topics, _, err = registry.List(ctx, st, root.Topics(), revision)
 	return kvs, topics, revision, err

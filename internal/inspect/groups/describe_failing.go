@@ -82,7 +82,7 @@ func failingWork(g *keys.Group) (text string, at *RecordName) {
 		default:
 			shown := min(len(rec.Partitions), 3)
 			text = fmt.Sprintf("%s at %s: %s", safetext.More(strings.Join(rec.Partitions[:shown], ", "), len(rec.Partitions)-shown+rec.More),
-				safetext.Cite(failingMember(k)), safetext.Cite(rec.Failure))
+				failingMember(k), rec.Failure)
 			text = safetext.Abridge(text, maxFailingText)
 			at = failingRecord(rec)
 		}

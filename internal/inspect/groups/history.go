@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/placement"
@@ -101,10 +100,10 @@ type HistoryFilter struct {
 func History(ctx context.Context, st registry.Store, root registry.Root, group string, f HistoryFilter) ([]Entry, []error, error) {
 	kvs, revision, err := readKeys(ctx, st, root, group)
 	if err != nil {
-		return nil, nil, fmt.Errorf("history of group %s: %w", safetext.Cite(group), err)
+		return nil, nil, fmt.Errorf("history of group %s: %w", group, err)
 	}
 	if len(kvs) == 0 {
-		return nil, nil, fmt.Errorf("%w: %s", ErrNotFound, safetext.Cite(group))
+		return nil, nil, fmt.Errorf("%w: %s", ErrNotFound, group)
 	}
 	g := keys.Parse(root, group, kvs)
 	past, bad := readPast(g)

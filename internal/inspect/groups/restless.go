@@ -52,7 +52,7 @@ func restlessness(now time.Time, moves []GroupMove, members []Member) string {
 		span := recent[len(recent)-1].Time.Sub(recent[0].Time)
 		if rounds >= restlessRounds && now.Sub(last.Time) <= max(leastCalm, calmFactor*span/time.Duration(2*rounds)) {
 			return fmt.Sprintf("%s in %s, by members that come and go; the latest: %s",
-				safetext.Count(len(recent), "rebalance"), span.Round(time.Second), safetext.Cite(last.Cause))
+				safetext.Count(len(recent), "rebalance"), span.Round(time.Second), last.Cause)
 		}
 	}
 	return ""

@@ -118,7 +118,7 @@ func (f *Facts) Reports() (list []Report) {
 		if !f.isOwn(t) {
 			continue
 		}
-		r := Report{Subject: "group " + safetext.Cite(f.Group), Trouble: t, Group: &f.Group, Affects: []string{}}
+		r := Report{Subject: "group " + f.Group, Trouble: t, Group: &f.Group, Affects: []string{}}
 		if t.Kind == TroubleStalled && len(f.latestStalls()) > 0 {
 			r.Stall, _ = f.likeliestStall()
 		}
@@ -321,7 +321,7 @@ func (r *Report) addAffected(list []*Facts) {
 
 func groupNames(names []string) string {
 	if len(names) == 1 {
-		return "group " + safetext.Cite(names[0])
+		return "group " + names[0]
 	}
 	return "the groups " + kafkagroup.Names(slices.Sorted(slices.Values(names)))
 }

@@ -49,7 +49,7 @@ func (l *Layout) addKeyFaults(answer groupapi.Classic) {
 	}
 	unheard := map[string]bool{} // the members whose commits cannot move the offset that counts
 	for _, fault := range g.MembersInOtherStore() {
-		add(TroubleMemberInOtherStore, "member "+safetext.Cite(fault.Member)+": "+fault.Text)
+		add(TroubleMemberInOtherStore, "member "+fault.Member+": "+fault.Text)
 		unheard[fault.Member] = true
 	}
 	for _, fault := range g.Intruders() {

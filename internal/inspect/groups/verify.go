@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
@@ -43,11 +42,11 @@ type Verdict struct {
 func Verify(ctx context.Context, st registry.Store, root registry.Root, group string) (*Verdict, []error, error) {
 	kvs, topics, revision, err := listWithTopics(ctx, st, root, group, true)
 	if err != nil {
-		return nil, nil, fmt.Errorf("verify group %s: %w", safetext.Cite(group), err)
+		return nil, nil, fmt.Errorf("verify group %s: %w", group, err)
 	}
 	side, err := cutover.ReadGroup(ctx, st, root, group)
 	if err != nil {
-		return nil, nil, fmt.Errorf("verify group %s: %w", safetext.Cite(group), err)
+		return nil, nil, fmt.Errorf("verify group %s: %w", group, err)
 	}
 	var answer groupapi.Classic
 	if traces := kafkagroup.ReadTraces(root, kvs); traces.Claimed || traces.Mixed || !traces.Registered {
@@ -56,7 +55,7 @@ func Verify(ctx context.Context, st registry.Store, root registry.Root, group st
 	l, _ := Read(root, group, revision, kvs, IndexTopics(root, topics), answer) // offsets and history do not matter here
 	l.setCutover(side)
 	if len(kvs) == 0 && !l.kind.IsKafka() && !side.Reported() {
-		return nil, nil, fmt.Errorf("verify group %s: %w: %s", safetext.Cite(group), ErrNotFound, safetext.Cite(group))
+		return nil, nil, fmt.Errorf("verify group %s: %w: %s", group, ErrNotFound, group)
 	}
 	v, err := l.verdict(answer)
 	return v, l.bad, err
@@ -68,7 +67,7 @@ func (l *Layout) verdict(answer groupapi.Classic) (*Verdict, error) {
 		Reasons: []string{}, Waiting: []string{}, Classic: l.Classic, Consumer: l.Consumer, Placements: l.Placements}
 	switch {
 	case l.State == StateUnknown, l.Kind == KindMixed && answer.Err != nil:
-		return nil, fmt.Errorf("verify group %s: its %w: %w", safetext.Cite(l.Group), ErrUnknownMembers, answer.Err)
+		return nil, fmt.Errorf("verify group %s: its %w: %w", l.Group, ErrUnknownMembers, answer.Err)
 	case l.State == StateWaiting:
 	case l.kind.IsKafka():
 		v.Reasons = append(v.Reasons, slices.Concat(intruders(l.picture), l.kafkaUnfit(), unreadable(answer))...)
@@ -77,14 +76,14 @@ func (l *Layout) verdict(answer groupapi.Classic) (*Verdict, error) {
 	}
 	v.Reasons = append(v.Reasons, slices.Concat(l.cutoverUnfit(), l.PlacementFaults())...)
 	if err := l.faults.unreadable; err != nil {
-		v.Reasons = append(v.Reasons, fmt.Sprintf("Group %s %s: %v", safetext.Cite(l.Group), ordersUnreadable, err))
+		v.Reasons = append(v.Reasons, fmt.Sprintf("Group %s %s: %v", l.Group, ordersUnreadable, err))
 	}
 	if l.Kind == KindMixed {
 		v.Reasons = append(v.Reasons, l.mixedUnfit(answer)...)
 	}
 	for _, m := range l.Missing {
 		if m.Idle {
-			v.Reasons = append(v.Reasons, fmt.Sprintf("Consumer %s has no topic: %s", safetext.Cite(m.Member), m.Text))
+			v.Reasons = append(v.Reasons, fmt.Sprintf("Consumer %s has no topic: %s", m.Member, m.Text))
 		} else {
 			v.Waiting = append(v.Waiting, m.Text)
 		}
@@ -99,13 +98,13 @@ func (p *Picture) Unfit() []string {
 	var reasons []string
 	say := func(format string, args ...any) { reasons = append(reasons, fmt.Sprintf(format, args...)) }
 	if p.Refusal != nil {
-		say("Group %s cannot be assigned: %v", safetext.Cite(p.Group), p.Refusal)
+		say("Group %s cannot be assigned: %v", p.Group, p.Refusal)
 	}
 	if p.TooCostly != nil {
-		say("Group %s is %v", safetext.Cite(p.Group), p.TooCostly)
+		say("Group %s is %v", p.Group, p.TooCostly)
 	}
 	for _, id := range p.reserved {
-		say("Consumer %s has stopped, and its place is reserved", safetext.Cite(id))
+		say("Consumer %s has stopped, and its place is reserved", id)
 	}
 	owned := map[string]bool{}
 	for partition := range p.Owners {
@@ -127,9 +126,9 @@ func (p *Picture) Unfit() []string {
 			say("No owner for partition %s", name)
 		case len(p.Members) == 0: // keys on their way out
 		case pl.Owner.Member == "":
-			say("Owner %s for partition %s is not a valid member of consumer group %s", safetext.Cite(pl.Owner.Value), name, safetext.Cite(p.Group))
+			say("Owner %s for partition %s is not a valid member of consumer group %s", pl.Owner.Value, name, p.Group)
 		default:
-			say("Owner %s for partition %s is not right: %s", safetext.Cite(pl.Owner.Value), name, pl.Why)
+			say("Owner %s for partition %s is not right: %s", pl.Owner.Value, name, pl.Why)
 		}
 	}
 	return reasons
@@ -138,7 +137,7 @@ func (p *Picture) Unfit() []string {
 // kafkaUnfit is like Picture.Unfit for a Kafka group.
 func (l *Layout) kafkaUnfit() (reasons []string) {
 	if why := l.rebalance(); why != nil {
-		reasons = append(reasons, fmt.Sprintf("Group %s is rebalancing: %s", safetext.Cite(l.Group), *why))
+		reasons = append(reasons, fmt.Sprintf("Group %s is rebalancing: %s", l.Group, *why))
 	}
 	for _, r := range l.Faults() {
 		name := fmt.Sprintf("[%s,%d]", r.Topic, r.Partition)
@@ -159,7 +158,7 @@ const pollInterval = 200 * time.Millisecond
 // fails like Verify if the members were unknown at that time.
 func VerifyUntil(ctx context.Context, st registry.Store, root registry.Root, group string) (*Verdict, []error, error) {
 	if err := registry.ValidateGroupName(group); err != nil {
-		return nil, nil, fmt.Errorf("verify group %s: %w", safetext.Cite(group), err)
+		return nil, nil, fmt.Errorf("verify group %s: %w", group, err)
 	}
 	painter, paths := newPlainPainter(root, group), root.Group(group)
 	prefixes := []string{root.Topics(), paths.IDs(), paths.Owners(), paths.Target(), paths.Protocol(), paths.Mixed()}
@@ -171,7 +170,7 @@ func VerifyUntil(ctx context.Context, st registry.Store, root registry.Root, gro
 	}
 	view, err := keys.OpenViewWithSessions(ctx, st, root, prefixes, registry.ViewOptions{Listener: listener}, nil)
 	if err != nil {
-		return nil, nil, fmt.Errorf("verify group %s: %w", safetext.Cite(group), err)
+		return nil, nil, fmt.Errorf("verify group %s: %w", group, err)
 	}
 	defer view.Close()
 	coordinator := kafkagroup.Client{Store: st, Root: root}
@@ -204,10 +203,10 @@ func VerifyUntil(ctx context.Context, st registry.Store, root registry.Root, gro
 		l.setCutover(side)
 		v, err := l.verdict(last)
 		if err == nil && v.Right && sideErr != nil {
-			v.Right, v.Reasons = false, append(v.Reasons, "Group "+safetext.Cite(group)+" may have consumers elsewhere: "+sideErr.Error())
+			v.Right, v.Reasons = false, append(v.Reasons, "Group "+group+" may have consumers elsewhere: "+sideErr.Error())
 		}
 		if err == nil && v.Members == 0 && l.State != StateWaiting {
-			v.Right, v.Reasons = false, append(v.Reasons, "Group "+safetext.Cite(group)+" has no members")
+			v.Right, v.Reasons = false, append(v.Reasons, "Group "+group+" has no members")
 		}
 		if err == nil && v.Right {
 			return v, l.bad, nil
@@ -215,11 +214,11 @@ func VerifyUntil(ctx context.Context, st registry.Store, root registry.Root, gro
 		select {
 		case <-ctx.Done():
 			if errors.Is(ctx.Err(), context.Canceled) {
-				return nil, nil, fmt.Errorf("verify group %s: %w", safetext.Cite(group), ctx.Err())
+				return nil, nil, fmt.Errorf("verify group %s: %w", group, ctx.Err())
 			}
 			return v, l.bad, err
 		case <-closed:
-			return nil, nil, fmt.Errorf("verify group %s: %w", safetext.Cite(group), registry.ErrStoreClosed)
+			return nil, nil, fmt.Errorf("verify group %s: %w", group, registry.ErrStoreClosed)
 		case <-view.Changed():
 		case <-poll:
 		}

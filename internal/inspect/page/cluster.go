@@ -200,7 +200,7 @@ func (s *site) examine(ctx context.Context) *examination {
 
 func (s *site) findingRow(f doctor.Finding) findingRow {
 	r := findingRow{Severity: f.Severity, Code: f.Code, Path: name(f.Key), Group: name(orZero(f.Group)), GroupID: url.QueryEscape(orZero(f.Group)),
-		What: text(s.commands.Complete(f.What)), Means: text(f.Means), Do: text(s.commands.Complete(f.Do)), Command: s.commands.Plain("registry doctor")}
+		What: text(s.commands.WithFlagsNote(f.What)), Means: text(f.Means), Do: text(s.commands.WithFlagsNote(f.Do)), Command: s.commands.Plain("registry doctor")}
 	switch f.Code {
 	case doctor.CodeUnreadableRecord, doctor.CodeCountMismatch, doctor.CodeOwnerWithoutMember, doctor.CodeOwnerWithoutLease,
 		doctor.CodeOwnerOfDeletedTopic:

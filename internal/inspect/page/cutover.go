@@ -95,7 +95,7 @@ func (v *cutoverView) render(_ *groups.Observation, f *frame) {
 func (s *site) surveyEstate(ctx context.Context) *estate {
 	ctx, cancel := context.WithTimeout(ctx, surveyLimit)
 	defer cancel()
-	r, err := survey.Run(ctx, survey.Options{Store: s.Store, Root: s.Root, Dialer: s.Dialer, ZooKeeperLogin: s.ZooKeeperLogin, IdleAfter: survey.DefaultIdleAfter})
+	r, err := survey.Run(ctx, survey.Options{Store: s.Store, Root: s.Root, Dialer: s.Dialer, ZooKeeperLogin: s.ZooKeeperLogin, IdleAfter: survey.DefaultIdleAfter, Commands: s.commands})
 	e := &estate{At: time.Now().UnixMilli(), Problem: errorText(err), First: []text{}, Unknown: []text{}, Command: s.commands.Plain("cutover status")}
 	if err != nil {
 		return e
@@ -137,7 +137,7 @@ func (s *site) placeRow(g survey.Group) placeRow {
 		Lag:        g.Lag,
 		BlockedBy:  []obstacleRow{},
 		Moves:      []sideChangeRow{},
-		Next:       text(s.commands.Complete(orZero(g.Next))),
+		Next:       text(s.commands.WithFlagsNote(orZero(g.Next))),
 		Command:    s.commands.On("cutover status", g.Name),
 	}
 	if g.Phase != nil || orZero(g.Muster.Members) > 0 {
@@ -153,7 +153,7 @@ func (s *site) placeRow(g survey.Group) placeRow {
 		r.Moves = append(r.Moves, sideChangeRow{max(m.Time.UnixMilli(), 0), m.Result, text(m.Summary())})
 	}
 	for _, o := range g.BlockedBy {
-		r.BlockedBy = append(r.BlockedBy, obstacleRow{o.Kind, text(s.commands.Complete(o.What)), text(s.commands.Complete(o.Do))})
+		r.BlockedBy = append(r.BlockedBy, obstacleRow{o.Kind, text(s.commands.WithFlagsNote(o.What)), text(s.commands.WithFlagsNote(o.Do))})
 	}
 	return r
 }

@@ -96,7 +96,7 @@ func single[T any](f *frame, name string, value *T) {
 // name is a name that a client has chosen. It is shown as the command line shows it.
 type name string
 
-func (n name) MarshalText() ([]byte, error) { return []byte(safetext.Field(string(n))), nil }
+func (n name) MarshalText() ([]byte, error) { return []byte(safetext.Name(string(n))), nil }
 
 // text is a sentence that may contain names.
 type text string

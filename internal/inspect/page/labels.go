@@ -34,7 +34,7 @@ func labelMembers(d *groups.Description, moves []groups.GroupMove) labels {
 	}
 	for id, label := range out {
 		if users[label] > 1 {
-			out[id] = text(safetext.Field(id))
+			out[id] = text(safetext.Name(id))
 		}
 	}
 	return out
@@ -51,7 +51,7 @@ func brief(sentence string) text {
 
 // shorten keeps eight digits of a UUID, and then both ends of what is still too long.
 func shorten(id string) text {
-	return text(cutMiddle(safetext.Field(uuidTail.ReplaceAllString(id, "$1"))))
+	return text(cutMiddle(safetext.Name(uuidTail.ReplaceAllString(id, "$1"))))
 }
 
 func cutMiddle(word string) string {

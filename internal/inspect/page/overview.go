@@ -201,7 +201,7 @@ func placed(g *groups.Facts) string {
 }
 
 func (s *site) troubleRow(t groups.Report) troubleRow {
-	return troubleRow{t.Kind, text(t.What), text(s.commands.Complete(t.Why)), millis(&t.Since), s.commands.For(t)}
+	return troubleRow{t.Kind, text(t.What), text(s.commands.WithFlagsNote(t.Why)), millis(&t.Since), s.commands.For(t)}
 }
 
 // causeRow is a trouble of the cluster.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/cutover"
+	"github.com/muster-io/muster/internal/inspect/advice"
 	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -338,9 +339,11 @@ func recordsAhead(own, inKafka map[registry.TopicPartition]int64) (records int64
 	return records
 }
 
-func (s standing) command(words string) string {
-	if strings.HasPrefix(s.name, "-") {
-		words += " --"
+func (s standing) command(words string) string { return command(s.facts.commands, words, s.name) }
+
+func command(commands advice.Commands, words, group string) string {
+	if strings.HasPrefix(group, "-") {
+		return commands.Plain(words) + " -- " + safetext.ShellWord(group)
 	}
-	return "muster " + words + " " + safetext.ShellWord(s.name)
+	return commands.Plain(words + " " + safetext.ShellWord(group))
 }

@@ -46,7 +46,7 @@ func (f *facts) judgeSpouts(o Options) []Spout {
 		s := Spout{Path: old.Path, At: AtMuster, Topology: old.Nodes[0].Topology, Topics: old.Topics(), Partitions: len(old.Nodes), LastCommit: old.LastCommit}
 		if copied := f.spouts[old.Path]; copied == nil || !copied.Covers(old) {
 			s.At, s.NeedsZooKeeper = AtZooKeeper, true
-			s.Next = new("stop it, then " + spout.CopyCommand(old.Path, address))
+			s.Next = new("stop it, then " + f.commands.Whole(spout.CopyCommand(old.Path, address)))
 		}
 		spouts = append(spouts, s)
 	}

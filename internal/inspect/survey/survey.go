@@ -25,6 +25,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/cutover"
+	"github.com/muster-io/muster/internal/inspect/advice"
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/oldzk/spout"
 	"github.com/muster-io/muster/internal/zkport"
@@ -66,6 +67,8 @@ type Options struct {
 	// IdleAfter is how long a group must have been without a commit to be idle.
 	IdleAfter time.Duration
 	Progress  *Progress // may be nil
+	// Commands gives its flags to the commands in the next steps and cures.
+	Commands advice.Commands
 }
 
 // Progress says what a running survey does. It is safe for concurrent use.
@@ -256,6 +259,7 @@ type facts struct {
 	idleAfter time.Duration
 	estate    cutover.Estate
 	root      registry.Root
+	commands  advice.Commands
 	ports     []zkport.Report
 	cluster   string // the id of the Muster cluster
 	unknown   []string
@@ -270,7 +274,7 @@ type facts struct {
 // Run surveys the groups. It fails if ZooKeeper, the registry or the Kafka of the Options cannot be read.
 func Run(ctx context.Context, o Options) (*Result, error) {
 	o.Progress = cmp.Or(o.Progress, &Progress{})
-	f := &facts{idleAfter: o.IdleAfter, root: o.Root}
+	f := &facts{idleAfter: o.IdleAfter, root: o.Root, commands: o.Commands}
 	if o.Store != nil {
 		var err error
 		if f.estate, err = cutover.Read(ctx, o.Store, o.Root); err != nil {

@@ -12,7 +12,6 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/txn"
 	"github.com/muster-io/muster/broker/internal/coordinator"
 	"github.com/muster-io/muster/broker/internal/wire"
-	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/groupkind"
 )
 
@@ -141,7 +140,7 @@ func (m *Manager) carryOut(t *shard, out group.Output) coordinator.Result {
 	for _, entry := range out.History {
 		m.names.Record(*entry)
 		if entry.Restart && !entry.Again {
-			m.opts.Logger.Info("static member restarted without a rebalance", "group", name, "reason", safetext.Cite(entry.Reason))
+			m.opts.Logger.Info("static member restarted without a rebalance", "group", name, "reason", entry.Reason)
 		}
 	}
 	for _, target := range out.Targets {
@@ -216,7 +215,7 @@ func (m *Manager) onLoaded(t *shard, now time.Time) coordinator.Result {
 
 func (m *Manager) reportRebalance(r group.Rebalance) {
 	m.opts.GroupMetrics.Rebalanced(r)
-	m.opts.Logger.Info("group rebalanced", "group", r.Group, "generation", r.Generation, "members", r.Members, "reason", safetext.Cite(r.Reason))
+	m.opts.Logger.Info("group rebalanced", "group", r.Group, "generation", r.Generation, "members", r.Members, "reason", r.Reason)
 }
 
 func (m *Manager) reportRefusal(name string, err error) {

@@ -83,7 +83,7 @@ func dispatch(ctx context.Context, root *cli.Command, l *cmdline.Line, stdin io.
 	}
 	c := l.Command
 	c.Reader, c.Writer, c.ErrWriter, c.Metadata["profile"] = stdin, stdout, stderr, p
-	return l.Run(ctx, output.CompleteErrors(c.Action))
+	return l.Run(ctx, output.NameFlagsInErrors(c.Action))
 }
 
 // readerLeft reports whether err says only that stdout is a pipe without a reader, as after head.

@@ -1,13 +1,10 @@
 package output
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"log/slog"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -18,85 +15,56 @@ import (
 	"github.com/muster-io/muster/internal/inspect/advice"
 )
 
-// completedError is an error whose suggested commands have their flags.
-type completedError struct {
-	error
-	commands advice.Commands
-}
-
-func (e completedError) Error() string { return e.commands.Complete(e.error.Error()) }
-
-func (e completedError) Unwrap() error { return e.error }
-
-// CompleteErrors adds this command's cluster to the commands that an error of action suggests.
-func CompleteErrors(action cli.ActionFunc) cli.ActionFunc {
+// NameFlagsInErrors ends an error of action with the flags that the commands in it lack.
+func NameFlagsInErrors(action cli.ActionFunc) cli.ActionFunc {
 	return func(ctx context.Context, c *cli.Command) error {
-		if err := action(ctx, c); err != nil {
-			return completedError{err, profile.Commands(c)}
+		err := action(ctx, c)
+		if err == nil {
+			return nil
 		}
-		return nil
+		if note := profile.Commands(c).FlagsNote(err.Error()); note != "" {
+			return fmt.Errorf("%w (%s)", err, note)
+		}
+		return err
 	}
 }
 
 // logSentences are the keys of a log line whose values Muster words. Others hold names and values of users.
 var logSentences = []string{slog.MessageKey, "advice", "cause", "err", "error", "reason"}
 
-// completeLog returns the ReplaceAttr function of a log.
-func completeLog(commands advice.Commands) func([]string, slog.Attr) slog.Attr {
+// nameFlagsInLog returns the ReplaceAttr function of a log.
+func nameFlagsInLog(commands advice.Commands) func([]string, slog.Attr) slog.Attr {
 	return func(_ []string, a slog.Attr) slog.Attr {
-		if slices.Contains(logSentences, a.Key) {
-			if text := a.Value.String(); strings.Contains(text, "muster ") {
-				return slog.String(a.Key, commands.Complete(text))
-			}
+		if slices.Contains(logSentences, a.Key) && commands.FlagsNote(a.Value.String()) != "" {
+			return slog.String(a.Key, commands.WithFlagsNote(a.Value.String()))
 		}
 		return a
 	}
 }
 
-// printsValues reports whether the command's output is what somebody has stored.
-func printsValues(c *cli.Command) bool {
-	return strings.HasPrefix(cmdline.FullName(c), "muster registry ") && slices.Contains([]string{"get", "ls", "tree", "watch"}, c.Name)
+// flagsNote is advice.Commands.FlagsNote for a result, unless that is what somebody has stored.
+func flagsNote(c *cli.Command, result string) string {
+	if strings.HasPrefix(cmdline.FullName(c), "muster registry ") && slices.Contains([]string{"get", "ls", "tree", "watch"}, c.Name) {
+		return ""
+	}
+	return profile.Commands(c).FlagsNote(result)
 }
 
-// completeTable completes the sentences around a table, and in its last column if that has some.
-func completeTable(c *cli.Command, table func(io.Writer)) func(io.Writer) {
-	if printsValues(c) {
-		return table
-	}
-	commands := profile.Commands(c)
+// withFlagsNote adds a last line to a table if the sentences around it, or in its last column, need one.
+func withFlagsNote(c *cli.Command, table func(io.Writer)) func(io.Writer) {
 	return func(w io.Writer) {
 		table(w)
-		p := w.(*printout)
-		for i, b := range p.blocks {
-			p.blocks[i].text = []byte(commands.Complete(string(b.text)))
+		var sentences strings.Builder
+		for _, b := range w.(*printout).blocks {
+			sentences.Write(b.text)
 			for _, cells := range b.rows {
-				if last := len(cells) - 1; slices.Contains([]string{"WHAT", "WHY", "PROBLEM"}, b.rows[0][len(b.rows[0])-1]) {
-					cells[last] = commands.Complete(cells[last])
+				if slices.Contains([]string{"WHAT", "WHY", "PROBLEM", "NEXT"}, b.rows[0][len(b.rows[0])-1]) {
+					sentences.WriteString(cells[len(cells)-1] + "\n")
 				}
 			}
 		}
+		if note := flagsNote(c, sentences.String()); note != "" {
+			Say(w, "(%s)", note)
+		}
 	}
-}
-
-var (
-	jsonString = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
-	// jsonAdvice matches the fields that have a sentence, or a list of sentences.
-	jsonAdvice = regexp.MustCompile(fmt.Sprintf(`(?m)^ *"(?:command|do|what|why|problem|missing|notes)": (?:%[1]s|\[(?:\s*%[1]s,?)*)`, jsonString))
-)
-
-// completeJSON completes the sentences in indented JSON.
-func completeJSON(c *cli.Command, data []byte) []byte {
-	if !bytes.Contains(data, []byte("muster ")) || printsValues(c) {
-		return data
-	}
-	commands := profile.Commands(c)
-	return jsonAdvice.ReplaceAllFunc(data, func(field []byte) []byte {
-		return jsonString.ReplaceAllFunc(field, func(quoted []byte) []byte {
-			var text string
-			if json.Unmarshal(quoted, &text) == nil && commands.Complete(text) != text {
-				quoted, _ = json.Marshal(commands.Complete(text)) // a string always has an encoding
-			}
-			return quoted
-		})
-	})
 }

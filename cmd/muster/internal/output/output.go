@@ -31,7 +31,7 @@ const (
 // Show prints a result in the format that the user chose: facts as JSON or YAML, or else
 // what table writes.
 func Show(c *cli.Command, facts any, table func(w io.Writer)) error {
-	table = completeTable(c, table)
+	table = withFlagsNote(c, table)
 	switch c.String("output") {
 	case JSON, YAML:
 		return PrintData(c, facts, false)
@@ -56,7 +56,7 @@ func PrintData(c *cli.Command, facts any, stream bool) error {
 	if err != nil {
 		return err
 	}
-	data := completeJSON(c, b.Bytes())
+	data := b.Bytes()
 	text := safetext.EscapeJSON(string(data))
 	if c.String("output") == YAML {
 		if text, err = jsonToYAML(data); err != nil {
@@ -67,6 +67,9 @@ func PrintData(c *cli.Command, facts any, stream bool) error {
 		}
 	}
 	_, err = io.WriteString(c.Writer, text)
+	if note := flagsNote(c, text); note != "" && !stream {
+		Notice(c, "(%s)", note)
+	}
 	return err
 }
 
@@ -88,7 +91,7 @@ func Say(w io.Writer, format string, args ...any) {
 // Notice prints one line on stderr, as say does, and wraps it on a terminal.
 func Notice(c *cli.Command, format string, args ...any) {
 	w := c.ErrWriter
-	fmt.Fprintln(w, terminal.WrapLine(safetext.Escape(profile.Commands(c).Complete(fmt.Sprintf(format, args...))), terminal.Width(w)))
+	fmt.Fprintln(w, terminal.WrapLine(safetext.Escape(profile.Commands(c).WithFlagsNote(fmt.Sprintf(format, args...))), terminal.Width(w)))
 }
 
 // NoticeIgnoredGroup tells a child of muster run that its command has no group, in spite of MUSTER_GROUP.
@@ -123,7 +126,7 @@ func Logger(c *cli.Command) (*slog.Logger, error) {
 	if c.Name == "consume" && !c.IsSet("log-level") && (!c.IsSet("group") || terminal.Is(c.Writer) && terminal.Is(c.ErrWriter)) {
 		level = slog.LevelWarn
 	}
-	opts := &slog.HandlerOptions{Level: level, ReplaceAttr: completeLog(profile.Commands(c))}
+	opts := &slog.HandlerOptions{Level: level, ReplaceAttr: nameFlagsInLog(profile.Commands(c))}
 	if q, ok := c.ErrWriter.(*logqueue.Queue); ok {
 		return slog.New(q.Handler(opts, audit.Message)), nil
 	}

@@ -84,7 +84,6 @@ func NoticeWayBack(c *cli.Command, group string) {
 
 // PlacementText words a pause, a drain or a reserved place, with its age.
 func PlacementText(p groups.Placement, now time.Time) string {
-	p.Member, p.Host, p.Reason = safetext.Cite(p.Member), safetext.Cite(p.Host), safetext.Cite(p.Reason)
 	if p.Since == nil {
 		return p.Kind + ": " + p.Text()
 	}
@@ -93,7 +92,7 @@ func PlacementText(p groups.Placement, now time.Time) string {
 
 // PrintLoss prints the notice that a group's offsets have moved on from records that the log had dropped.
 func PrintLoss(w io.Writer, l groups.Loss, commands advice.Commands, now time.Time) {
-	Say(w, "notice: group %s may have lost records, at %s (%s): %s", safetext.Cite(l.Group), l.Time.Local().Format(time.TimeOnly), Age(&l.Time, now), l.Text())
+	Say(w, "notice: group %s may have lost records, at %s (%s): %s", l.Group, l.Time.Local().Format(time.TimeOnly), Age(&l.Time, now), l.Text())
 	if command := commands.ResetToEarliest(l.Group, l.Partitions()); command != "" {
 		Say(w, "  to read all that is left there, also what it has read since, stop any Kafka clients and run: %s", command)
 	}

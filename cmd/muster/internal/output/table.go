@@ -61,11 +61,11 @@ func Row(w io.Writer, cells ...any) {
 	p.last().rows = append(p.last().rows, text)
 }
 
-func terminalCell(v any) string { return safetext.Field(fmt.Sprint(v)) }
+func terminalCell(v any) string { return safetext.Name(fmt.Sprint(v)) }
 
 func pipedCell(v any) string {
 	text := fmt.Sprint(v)
-	if quoted := safetext.Field(text); quoted != text {
+	if quoted := safetext.Name(text); quoted != text {
 		return strings.ReplaceAll(quoted, " ", `\x20`)
 	}
 	if _, ok := v.(Cell); ok {

@@ -124,8 +124,9 @@ func TestCommandInACellStaysWhole(t *testing.T) {
 }
 
 func TestLogLeavesUsersTextAlone(t *testing.T) {
-	complete := completeLog(advice.New(nil, "/prod"))
-	for key, want := range map[string]string{"member": "", "client": "", "how": "", "key": "", "error": " --registry-root /prod", slog.MessageKey: " --registry-root /prod"} {
+	const note = " (to reach this cluster, a command needs --registry-root /prod)"
+	complete := nameFlagsInLog(advice.New(nil, "/prod"))
+	for key, want := range map[string]string{"member": "", "client": "", "how": "", "key": "", "error": note, slog.MessageKey: note} {
 		if got := complete(nil, slog.String(key, "muster status")).Value.String(); got != "muster status"+want {
 			t.Errorf("%s=%q", key, got)
 		}

@@ -14,9 +14,6 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// A suggested command that lacked the flags of this one would address another cluster. Errors,
-// notices, logs, tables and JSON therefore pass through the functions of this file.
-
 // Commands returns the commands that reach the registry as this one does.
 func Commands(c *cli.Command) (commands advice.Commands) {
 	if c.String("profile") != os.Getenv(cmdline.Env("profile")) && c.String("etcd-endpoints") != "" {

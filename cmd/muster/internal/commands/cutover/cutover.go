@@ -131,17 +131,6 @@ func showCutover(ctx context.Context, c *cli.Command) error {
 	if err := checkMatches(choice, r); err != nil {
 		return err
 	}
-	commands := profile.Commands(c)
-	for _, g := range r.Groups {
-		if g.Next != nil {
-			*g.Next = commands.Complete(*g.Next)
-		}
-	}
-	for _, s := range r.Spouts {
-		if s.Next != nil {
-			*s.Next = commands.Complete(*s.Next)
-		}
-	}
 	err = output.Show(c, r, func(w io.Writer) {
 		if c.String("output") == output.CSV {
 			printEstateCSV(w, r)
@@ -188,7 +177,7 @@ func surveyCluster(ctx context.Context, c *cli.Command, cl *connect.Client, o su
 func runSurvey(ctx context.Context, c *cli.Command, o survey.Options) (*survey.Result, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, surveyLimit, fmt.Errorf("the survey has not ended within %s; name fewer groups", surveyLimit))
 	defer cancel()
-	o.Progress = &survey.Progress{}
+	o.Progress, o.Commands = &survey.Progress{}, profile.Commands(c)
 	defer output.ShowProgress(ctx, c, o.Progress.String)()
 	return survey.Run(ctx, o)
 }

@@ -157,16 +157,16 @@ func moveGroups(ctx context.Context, c *cli.Command, cl *connect.Client, action 
 		for _, r := range moves {
 			switch name := safetext.Name(r.Group); {
 			case c.Bool("dry-run"):
-				output.Say(w, "group %s would move to Muster (dry run, nothing was changed)", safetext.Cite(name))
+				output.Say(w, "group %s would move to Muster (dry run, nothing was changed)", name)
 			case r.Moved && *r.State == cutover.Here:
-				output.Say(w, "group %s is at Muster", safetext.Cite(name))
+				output.Say(w, "group %s is at Muster", name)
 				if r.Kept != "" {
-					output.Say(w, "group %s keeps its own offsets: %s; to change them, use muster offsets reset", safetext.Cite(name), r.Kept)
+					output.Say(w, "group %s keeps its own offsets: %s; to change them, use muster offsets reset", name, r.Kept)
 				}
 			case r.Moved && *r.State == cutover.There:
-				output.Say(w, "group %s is in ZooKeeper", safetext.Cite(name))
+				output.Say(w, "group %s is in ZooKeeper", name)
 			case r.Moved:
-				output.Say(w, "group %s has moved, and its consumers are moving it back", safetext.Cite(name))
+				output.Say(w, "group %s has moved, and its consumers are moving it back", name)
 			}
 		}
 		isHere := func(m cutover.Move) bool { return m.Moved && *m.State == cutover.Here }

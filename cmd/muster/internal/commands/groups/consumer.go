@@ -25,7 +25,7 @@ func printConsumerState(w io.Writer, c *groups.Consumer, now time.Time) {
 	}
 	output.Say(w, "consumer-protocol group: %s, group epoch %s, assignment epoch %s", state, output.Or(c.GroupEpoch, "none"), output.Or(c.AssignmentEpoch, "none"))
 	if c.Rebalance == nil && c.Reason != nil {
-		output.Say(w, "last change: %s", safetext.Cite(*c.Reason))
+		output.Say(w, "last change: %s", *c.Reason)
 	}
 }
 
@@ -46,7 +46,7 @@ func printDeadlines(w io.Writer, members []groups.Member, now time.Time) {
 		if c.Deadline != nil {
 			task += " within " + output.Age(&now, *c.Deadline) + ", or be removed"
 		}
-		output.Say(w, "pending for %s: %s must %s", output.Age(c.Asked, now), safetext.Cite(m.ID), task)
+		output.Say(w, "pending for %s: %s must %s", output.Age(c.Asked, now), m.ID, task)
 	}
 }
 

@@ -74,7 +74,7 @@ func deleteEach(ctx context.Context, c *cli.Command, cl *connect.Client, topic g
 			if d.InTopic {
 				more = ", and its offsets in the topic"
 			}
-			output.Say(w, "deleted group %s, %s%s", safetext.Cite(d.Group), safetext.Count(*d.Keys, "key"), more)
+			output.Say(w, "deleted group %s, %s%s", d.Group, safetext.Count(*d.Keys, "key"), more)
 		}
 	})
 	if i := slices.IndexFunc(list, func(d deletedGroup) bool { return d.Keys != nil }); i >= 0 {
@@ -101,13 +101,13 @@ func groupRemover(ctx context.Context, c *cli.Command, cl *connect.Client, topic
 			return groups.Delete(ctx, cl.Store, cl.Root, name, topic)
 		}
 		if errors.Is(cause, kerr.GroupAuthorizationFailed) {
-			return groups.Deleted{}, fmt.Errorf("delete group %s: %w", safetext.Cite(name), cause)
+			return groups.Deleted{}, fmt.Errorf("delete group %s: %w", name, cause)
 		}
 		// No broker can register with a full etcd, and deleting groups is a way to make room.
 		if h, err := cl.Store.Health(ctx, cl.Root); err == nil && h.NoSpace {
-			output.Notice(c, "any offsets of group %s in the topic remain: delete it again when its coordinator is back", safetext.Cite(name))
+			output.Notice(c, "any offsets of group %s in the topic remain: delete it again when its coordinator is back", name)
 			return groups.Delete(ctx, cl.Store, cl.Root, name, nil)
 		}
-		return groups.Deleted{}, fmt.Errorf("group %s is not deleted, because its coordinator is unavailable: %w", safetext.Cite(name), cause)
+		return groups.Deleted{}, fmt.Errorf("group %s is not deleted, because its coordinator is unavailable: %w", name, cause)
 	}
 }

@@ -105,9 +105,9 @@ func printGroup(w io.Writer, f *groups.Facts, watched map[string]string, command
 		return
 	}
 	if d.State == groups.StateUnknown {
-		output.Say(w, "group %s, members unknown", safetext.Cite(d.Group))
+		output.Say(w, "group %s, members unknown", d.Group)
 	} else {
-		output.Say(w, "group %s, %s, strategy %s, %s", safetext.Cite(d.Group), safetext.Count(len(d.Members), "member"), output.Or(d.Strategy, "none"), d.State)
+		output.Say(w, "group %s, %s, strategy %s, %s", d.Group, safetext.Count(len(d.Members), "member"), output.Or(d.Strategy, "none"), d.State)
 	}
 	printClassicState(w, d.Classic, now)
 	printConsumerState(w, d.Consumer, now)
@@ -275,7 +275,7 @@ func printClassicState(w io.Writer, c *groups.Classic, now time.Time) {
 	if c.Since != nil {
 		state += " for " + output.Age(c.Since, now)
 	}
-	output.Say(w, "classic group: %s, generation %s, leader %s", state, output.Or(c.Generation, "none"), safetext.Cite(output.Or(c.Leader, "none")))
+	output.Say(w, "classic group: %s, generation %s, leader %s", state, output.Or(c.Generation, "none"), output.Or(c.Leader, "none"))
 	printOpaque(w, c)
 }
 

@@ -75,7 +75,7 @@ func drainMembers(ctx context.Context, c *cli.Command) error {
 		}
 		concerns := func(r pausedrain.Result) bool { return len(r.Members)+len(r.Reservations) > 0 }
 		if d.Host != "" && !undo && err == nil && !slices.ContainsFunc(results, concerns) {
-			output.Notice(c, "no member runs on host %s now; muster groups describe shows each member's host", safetext.Cite(d.Host))
+			output.Notice(c, "no member runs on host %s now; muster groups describe shows each member's host", d.Host)
 			output.Notice(c, "in Kubernetes, a member's host is the pod's name, and not the node's; the drain waits for members that start later, until you repeat it with --undo")
 		}
 		return errors.Join(err, output.Show(c, results, func(w io.Writer) { printDrains(w, results, d, undo, len(names) == 0) }))
@@ -87,7 +87,7 @@ func printDrains(w io.Writer, results []pausedrain.Result, d placement.Drain, un
 	others := 0
 	for _, r := range results {
 		for _, id := range r.Reservations {
-			output.Say(w, "ended the reservation of member %s in group %s", safetext.Cite(id), safetext.Cite(r.Group))
+			output.Say(w, "ended the reservation of member %s in group %s", id, r.Group)
 		}
 		subject := r.Subject
 		if d.Host != "" && len(r.Members) > 0 {
@@ -100,13 +100,13 @@ func printDrains(w io.Writer, results []pausedrain.Result, d placement.Drain, un
 				others++
 			}
 		case undo && r.Changed:
-			output.Say(w, "ended the drain of %s in group %s", safetext.Cite(subject), safetext.Cite(r.Group))
+			output.Say(w, "ended the drain of %s in group %s", subject, r.Group)
 		case undo:
-			output.Say(w, "group %s has no drain of %s", safetext.Cite(r.Group), r.Subject)
+			output.Say(w, "group %s has no drain of %s", r.Group, r.Subject)
 		case len(r.Pending) > 0:
-			output.Say(w, "draining %s in group %s; the hand-over has not finished", safetext.Cite(subject), safetext.Cite(r.Group))
+			output.Say(w, "draining %s in group %s; the hand-over has not finished", subject, r.Group)
 		default:
-			output.Say(w, "drained %s in group %s", safetext.Cite(subject), safetext.Cite(r.Group))
+			output.Say(w, "drained %s in group %s", subject, r.Group)
 		}
 	}
 	switch {

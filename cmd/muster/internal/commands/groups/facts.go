@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/cmd/muster/internal/output"
-	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/inspect/advice"
 	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/internal/inspect/problem"
@@ -72,9 +71,9 @@ func printFacts(w io.Writer, f *groups.Facts, commands advice.Commands, now time
 		output.Say(w, "blocked by %s; see: %s", strings.Join(f.WaitsFor, ", "), commands.Plain("status"))
 	}
 	if m := f.LastMove; m != nil && m.Time.IsZero() {
-		output.Say(w, "last move: %s", safetext.Cite(m.Cause))
+		output.Say(w, "last move: %s", m.Cause)
 	} else if m != nil {
-		output.Say(w, "last move %s ago: %s", output.Age(&m.Time, now), safetext.Cite(m.Cause))
+		output.Say(w, "last move %s ago: %s", output.Age(&m.Time, now), m.Cause)
 	}
 	named := false // the record at fault, for which the other stalled partitions may only wait
 	for _, t := range f.Troubles {
@@ -168,5 +167,5 @@ func trendText(f *groups.Facts) string {
 }
 
 func troubleText(group string, t groups.Trouble, now time.Time) string {
-	return fmt.Sprintf("group %s %s, for %s: %s", safetext.Cite(group), t.What, output.Age(&t.Since, now), cmp.Or(t.Why, "see: muster groups describe"))
+	return fmt.Sprintf("group %s %s, for %s: %s", group, t.What, output.Age(&t.Since, now), cmp.Or(t.Why, "see: muster groups describe"))
 }

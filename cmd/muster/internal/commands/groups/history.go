@@ -72,7 +72,7 @@ func groupHistory(ctx context.Context, c *cli.Command) error {
 			return err
 		}
 		if len(list) == 0 && !output.WantsData(c) && !c.IsSet("partition") && !c.IsSet("since") {
-			output.Notice(c, "none yet: no member of group %s has claimed a partition", safetext.Cite(name))
+			output.Notice(c, "none yet: no member of group %s has claimed a partition", name)
 		}
 		return output.Show(c, list, func(w io.Writer) {
 			output.Row(w, "TIME", "REVISION", "MEMBER", "ACTION", "PARTITIONS", "REASON")

@@ -92,11 +92,11 @@ func pauseGroup(ctx context.Context, c *cli.Command) error {
 		return errors.Join(err, showOrder(c, r, func(w io.Writer) {
 			switch {
 			case len(r.Pending) > 0:
-				output.Say(w, "pausing %s in group %s; %s not released yet", r.Subject, safetext.Cite(name), safetext.Count(len(r.Pending), "partition"))
+				output.Say(w, "pausing %s in group %s; %s not released yet", r.Subject, name, safetext.Count(len(r.Pending), "partition"))
 			case r.Changed:
-				output.Say(w, "paused %s in group %s", r.Subject, safetext.Cite(name))
+				output.Say(w, "paused %s in group %s", r.Subject, name)
 			default:
-				output.Say(w, "group %s had paused %s already", safetext.Cite(name), r.Subject)
+				output.Say(w, "group %s had paused %s already", name, r.Subject)
 			}
 		}))
 	})
@@ -113,11 +113,11 @@ func resumeGroup(ctx context.Context, c *cli.Command) error {
 		return errors.Join(err, showOrder(c, r, func(w io.Writer) {
 			switch {
 			case r.Changed:
-				output.Say(w, "resumed %s in group %s", r.Subject, safetext.Cite(name))
+				output.Say(w, "resumed %s in group %s", r.Subject, name)
 			case len(scopes) == 0:
-				output.Say(w, "group %s has no pause", safetext.Cite(name))
+				output.Say(w, "group %s has no pause", name)
 			default:
-				output.Say(w, "%s is not paused in group %s", r.Subject, safetext.Cite(name))
+				output.Say(w, "%s is not paused in group %s", r.Subject, name)
 			}
 			for _, p := range r.Record.Pauses {
 				output.Say(w, "still paused: %s", p.Subject())

@@ -69,11 +69,11 @@ func planGroup(ctx context.Context, c *cli.Command) error {
 
 func printPlan(w io.Writer, p *groups.Plan) {
 	if p.Refusal != nil {
-		output.Say(w, "group %s, strategy %s: refused, nothing would move: %s", safetext.Cite(p.Group), output.Or(p.Strategy, "none"), *p.Refusal)
+		output.Say(w, "group %s, strategy %s: refused, nothing would move: %s", p.Group, output.Or(p.Strategy, "none"), *p.Refusal)
 	} else if p.Total == 0 && len(p.Moves) > 0 {
-		output.Say(w, "group %s would have no reader: %s would have no owner", safetext.Cite(p.Group), safetext.Count(len(p.Moves), "partition"))
+		output.Say(w, "group %s would have no reader: %s would have no owner", p.Group, safetext.Count(len(p.Moves), "partition"))
 	} else {
-		output.Say(w, "group %s, strategy %s: %d of %d partitions would move", safetext.Cite(p.Group), output.Or(p.Strategy, "none"), len(p.Moves), p.Total)
+		output.Say(w, "group %s, strategy %s: %d of %d partitions would move", p.Group, output.Or(p.Strategy, "none"), len(p.Moves), p.Total)
 	}
 	printPlacements(w, p.Placements, time.Now())
 	if len(p.Moves) > 0 {

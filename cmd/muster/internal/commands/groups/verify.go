@@ -82,7 +82,7 @@ func verifyGroup(ctx context.Context, c *cli.Command) error {
 			printVerdict(w, c.ErrWriter, v)
 		})
 		if !v.Right {
-			err = errors.Join(err, fmt.Errorf("group %s failed verification, for %s", safetext.Cite(name), safetext.Count(len(v.Reasons), "reason")))
+			err = errors.Join(err, fmt.Errorf("group %s failed verification, for %s", name, safetext.Count(len(v.Reasons), "reason")))
 		}
 		return err
 	})
@@ -97,7 +97,7 @@ func printVerdict(w, notices io.Writer, v *groups.Verdict) {
 	printPlacements(notices, v.Placements, time.Now())
 	printOpaque(notices, v.Classic)
 	if v.Members == 0 && v.Right {
-		output.Say(notices, "group %s has no members", safetext.Cite(v.Group))
+		output.Say(notices, "group %s has no members", v.Group)
 	}
 	if v.Right {
 		fmt.Fprintln(w, "Rebalance operation successful !")

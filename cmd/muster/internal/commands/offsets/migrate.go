@@ -16,7 +16,9 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/eachgroup"
 	"github.com/muster-io/muster/cmd/muster/internal/offsetsource"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
+	"github.com/muster-io/muster/cmd/muster/internal/profile"
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/inspect/advice"
 	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/migrate"
@@ -189,7 +191,7 @@ func printMigration(w io.Writer, r *migrate.Result) {
 		output.Say(w, "%s; %s", unsetText(r.Group, r.Unset), unsetEffect)
 	}
 	for _, id := range r.Waiting {
-		output.Say(w, "waits for member %s", safetext.Cite(id))
+		output.Say(w, "waits for member %s", id)
 	}
 	if len(r.Silent) > 0 {
 		output.Say(w, "does not report its store, so the daemons or offsets.Manual copy its commits: %s", strings.Join(r.Silent, ", "))
@@ -239,7 +241,9 @@ func migrateStatus(ctx context.Context, c *cli.Command) error {
 	if err != nil {
 		return err
 	}
-	return migrateEach(ctx, c, choice, readMigrationStatus, printMigrationStatus)
+	return migrateEach(ctx, c, choice, func(ctx context.Context, m *migrate.Migrator, group string) (*migrationStatus, error) {
+		return readMigrationStatus(ctx, m, group, profile.Commands(c))
+	}, printMigrationStatus)
 }
 
 type migrationStatus struct {
@@ -248,7 +252,7 @@ type migrationStatus struct {
 	Unmixable string `json:"unmixable,omitempty"`
 }
 
-func readMigrationStatus(ctx context.Context, m *migrate.Migrator, group string) (*migrationStatus, error) {
+func readMigrationStatus(ctx context.Context, m *migrate.Migrator, group string, commands advice.Commands) (*migrationStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*connect.CallLimit)
 	defer cancel()
 	status, err := m.Status(ctx, group)
@@ -256,6 +260,9 @@ func readMigrationStatus(ctx context.Context, m *migrate.Migrator, group string)
 		return nil, err
 	}
 	s := &migrationStatus{Status: status}
+	for i, n := range s.Next {
+		s.Next[i].Command = cmp.Or(commands.On(n.Words, group), n.Command)
+	}
 	if s.Phase == registry.StorageDual && slices.ContainsFunc(s.Members, func(m migrate.MemberStatus) bool { return m.ZooKeeper }) {
 		s.Unmixable, err = groups.ReadMixingObstacle(ctx, m.Store, m.Root, group)
 	}

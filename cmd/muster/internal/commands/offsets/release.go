@@ -49,7 +49,7 @@ func releaseGroup(ctx context.Context, c *cli.Command) error {
 func printRelease(w io.Writer, r *migrate.Released) {
 	group := safetext.Name(r.Group)
 	if !r.Done { // the command's error has the refusals
-		output.Say(w, "group %s is not released", safetext.Cite(group))
+		output.Say(w, "group %s is not released", group)
 		return
 	}
 	output.Row(w, "TOPIC", "PARTITION", "IN-KAFKA")
@@ -62,13 +62,13 @@ func printRelease(w io.Writer, r *migrate.Released) {
 	}
 	switch {
 	case r.WasHeld && r.DryRun:
-		output.Say(w, "group %s would be released (dry run, nothing was changed)", safetext.Cite(group))
+		output.Say(w, "group %s would be released (dry run, nothing was changed)", group)
 	case r.WasHeld:
-		output.Say(w, "group %s is released: clients at Kafka resume at these offsets", safetext.Cite(group))
+		output.Say(w, "group %s is released: clients at Kafka resume at these offsets", group)
 	case len(r.Clients) > 0:
-		output.Say(w, "group %s was not held: clients at Kafka are already using it", safetext.Cite(group))
+		output.Say(w, "group %s was not held: clients at Kafka are already using it", group)
 	default:
-		output.Say(w, "group %s was not held: clients at Kafka resume at these offsets", safetext.Cite(group))
+		output.Say(w, "group %s was not held: clients at Kafka resume at these offsets", group)
 	}
 	var clients []string
 	for _, c := range r.Clients {

@@ -261,7 +261,7 @@ func printQuorum(w io.Writer, c *cli.Command, q *groups.Quorum) {
 		verb = "is"
 	}
 	output.Say(w, "one more failure would cost etcd its quorum: %d of its %d voters %s down (%s)", len(q.Silent), q.Voters, verb, safetext.List(q.Silent, 5))
-	output.Say(w, "  start what is down; if a node is retired for good, run: %s", profile.Commands(c).Complete("muster cluster remove "+safetext.ShellWord(q.Silent[0])))
+	output.Say(w, "  start what is down; if a node is retired for good, run: %s", profile.Commands(c).On("cluster remove", q.Silent[0]))
 }
 
 // printPlacements lists the pauses and drains, so that none is forgotten, and the reserved places.
@@ -272,7 +272,7 @@ func printPlacements(w io.Writer, c *cli.Command, list []groups.Placement) {
 			output.Say(w, "and %d more; -o wide shows all", len(list)-i)
 			break
 		}
-		output.Say(w, "group %s, %s", safetext.Cite(p.Group), output.PlacementText(p, now))
+		output.Say(w, "group %s, %s", p.Group, output.PlacementText(p, now))
 	}
 }
 
