@@ -2,10 +2,11 @@
 package layers
 
 import (
-	"maps"
+	"os"
 	"os/exec"
-	"regexp"
+	"path"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -15,107 +16,127 @@ import (
 const (
 	module = "github.com/muster-io/muster/"
 	root   = "../../.."
-	leaves = `internal/(base/(atomicfile|diskspace|freeport|lasting|linger|logqueue|outflow|pause|safetext|textfile|watchstream)|layout|monitor|problem)`
-	coord  = `broker/internal/coord/`
-	cli    = `cmd/muster/internal/`
-	ours   = `(broker|cmd|inspect|internal|offsets|rebalance|registry|vigil)(/.*)?`
 )
 
-// A layer forbids the packages that match from to reach those that match to. Packages of this
-// module are named without its path.
-type layer struct {
-	from, to string
-	except   string // a package that matches from and is free
-	direct   bool   // only direct imports count
-	example  string // an import that the layer must refuse
+// floors has the folders of each floor. A package stands on the floor of the nearest folder above it, and
+// imports only from that floor and from lower ones. docs/architecture.md shows the same floors.
+var floors = [][]string{
+	0: {"internal/base"},
+	1: {"registry"},
+	2: {"rebalance", "offsets", "registry/etcd", "registry/registrytest", "internal/access", "internal/agent", "internal/group", "internal/kafka", "internal/zkport"},
+	3: {"offsets/transfer", "internal/daemons", "internal/inspect", "internal/login", "internal/oldzk"},
+	4: {"broker"},
+	5: {"cmd"},
 }
 
-var layers = []layer{
-	{from: `cmd/muster`, to: `internal/testkit/.*`, example: "registry internal/testkit/soak"},
-	{from: leaves, to: ours, example: "internal/base/pause registry"},
-	{from: `registry`, to: `(broker|cmd|inspect|offsets|rebalance|vigil|registry/|internal/group|internal/kafka/client).*`, example: "registry offsets"},
-	{from: `(rebalance|offsets|inspect|vigil|internal/(agent|group|kafka|observe|roster|vigil|zkpath)|cmd/muster/internal/(admin|browse))(/.*)?`, to: `broker|broker/(api|coordinator|internal|partition|storage|wire).*|cmd/.*`, example: "offsets broker/internal/api"},
-	{from: `broker/.*`, except: "broker/brokertest", to: `broker|cmd/.*`, example: "broker/internal/logs broker"},
-	{from: coord + `groupcoord`, to: coord + `offsetroute`, example: coord + "groupcoord " + coord + "offsetroute"},
-	{from: coord + `offsetroute`, to: coord + `groupcoord`, example: coord + "offsetroute " + coord + "groupcoord"},
-	// What only observes may fail, so it decides no commit and no join.
-	{from: coord + `(groupcoord|offsetroute)`, to: `internal/observe/.*`, direct: true, example: coord + "offsetroute internal/inspect/watch"},
-	{from: coord + `host`, to: coord + `(group|groupcoord|offsetroute)`, direct: true, example: coord + "host " + coord + "group"},
-	{from: `broker/.*`, to: `broker/internal/cutovercoord`, direct: true, example: coord + "offsetroute broker/internal/cutovercoord"},
-	// A program that uses the library chooses whether it links etcd.
-	{from: `registry|offsets|rebalance|rebalance/(consumer|membership|internal/lag)`, to: `go\.etcd\.io/.*`, example: "internal/kafka/client registry/etcdclient"},
-	// Only the daemon and the command line link Kerberos, OAuth and Java's key stores.
-	{from: `(registry|offsets|rebalance|inspect|vigil)(/.*)?`, example: "internal/kafka/client internal/login",
-		to: `internal/login|github\.com/jcmturner/.*|.*/sasl/(kerberos|oauth)|golang\.org/x/oauth2.*|.*/go-pkcs12|.*/keystore-go/.*`},
-	{from: `cmd/muster|registry|offsets|rebalance|rebalance/(consumer|membership)`, to: `testing`, example: "internal/base/contain testing"},
-	{from: `internal/group/.*`, to: `internal/inspect/groups|internal/(observe/.*|roster)`, example: "internal/group/keys internal/inspect/groups"},
-	// Only package app knows the commands. What two of them share has a package beside them.
-	{from: cli + `.*`, except: cli + `app`, to: cli + `(app|commands/.*)`, example: cli + "commands/groups " + cli + "commands/offsets"},
-	{from: `cmd/muster`, to: cli + `commands/.*|github\.com/urfave/.*`, direct: true, example: "cmd/muster " + cli + "commands/groups"},
-	{from: cli + `(cmdline|terminal)`, to: cli + `(output|profile)`, example: cli + "cmdline " + cli + "output"},
-	// These have tests of their own, which link quickly without the daemon and etcd.
-	{from: cli + `(cmdline|member|output|process|records|terminal)`, to: `broker|registry/etcd`, example: cli + "output " + cli + "connect"},
-	// State machines do no I/O.
-	{from: `rebalance|rebalance/internal/(lag|turns)|internal/group/(authority|position)|internal/kafka/assignor|` + coord + `(group|txn)`, to: `net|net/http|os|go\.etcd\.io/.*|.*/kgo`, direct: true,
-		example: "internal/group/position net"},
+// forTests are the folders that may import anything, and that no floor imports.
+var forTests = []string{"internal/testkit", "broker/internal/reqtest", "docs", "deploy"}
+
+// floorOf returns len(floors) for a package for tests, and -1 for a package without a place.
+func floorOf(name string) int {
+	for ; name != "."; name = path.Dir(name) {
+		if slices.Contains(forTests, name) {
+			return len(floors)
+		}
+		if floor := slices.IndexFunc(floors, func(folders []string) bool { return slices.Contains(folders, name) }); floor >= 0 {
+			return floor
+		}
+	}
+	return -1
 }
 
-// graph maps each package to its imports, without those of its tests.
-type graph map[string][]string
-
-func readGraph(t *testing.T) graph {
+// list maps each package to the field of go list, which is a list of packages. Those of this module are
+// named without its path.
+func list(t *testing.T, field string) map[string][]string {
 	t.Helper()
 	inputs.Files(t, root)
-	out, err := exec.Command("go", "list", "-C", root, "-f", `{{.ImportPath}} {{join .Imports " "}}`, "./...").Output()
+	out, err := exec.Command("go", "list", "-C", root, "-f", `{{.ImportPath}} {{join .`+field+` " "}}`, "./...").Output()
 	if err != nil {
 		t.Fatalf("go list: %v", err)
 	}
-	g := graph{}
+	packages := map[string][]string{}
 	for line := range strings.Lines(strings.ReplaceAll(string(out), module, "")) {
 		names := strings.Fields(line)
-		g[names[0]] = names[1:]
+		packages[names[0]] = names[1:]
 	}
-	return g
+	delete(packages, strings.TrimSuffix(module, "/")) // It has only a comment and examples.
+	return packages
 }
 
-// violations returns the chains of imports that the layer forbids.
-func (l layer) violations(g graph) (chains []string) {
-	from, to := regexp.MustCompile(`^(`+l.from+`)$`), regexp.MustCompile(`^(`+l.to+`)$`)
-	seen := map[string]bool{}
-	var walk func(name, chain string)
-	walk = func(name, chain string) {
-		if seen[name] {
-			return
+func TestImportsPointDown(t *testing.T) {
+	imports := list(t, "Imports")
+	for name, imported := range imports {
+		if floorOf(name) < 0 {
+			t.Errorf("%s is on no floor", name)
 		}
-		seen[name] = true
-		for _, imported := range g[name] {
-			if to.MatchString(imported) {
-				chains = append(chains, chain+" -> "+imported)
-			} else if !l.direct {
-				walk(imported, chain+" -> "+imported)
+		for _, other := range imported {
+			if _, ours := imports[other]; ours && floorOf(other) > floorOf(name) {
+				t.Errorf("%s on floor %d imports %s on floor %d", name, floorOf(name), other, floorOf(other))
 			}
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(g)) {
-		if from.MatchString(name) && name != l.except {
-			walk(name, name)
-		}
-	}
-	return chains
 }
 
-func TestImports(t *testing.T) {
-	g := readGraph(t)
-	for _, l := range layers {
-		for _, chain := range l.violations(g) {
-			t.Errorf("forbidden import: %s", chain)
+func TestArchitectureShowsTheFloors(t *testing.T) {
+	page, err := os.ReadFile(root + "/docs/architecture.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, picture, _ := strings.Cut(string(page), "```text\n")
+	picture, _, _ = strings.Cut(picture, "```")
+	shown, floor := make([][]string, len(floors)), 0
+	for line := range strings.Lines(picture) {
+		for i, word := range strings.Fields(line) {
+			if n, err := strconv.Atoi(word); err == nil && i == 0 {
+				floor = n
+			} else if folder, ok := strings.CutSuffix(word, "/"); ok {
+				shown[floor] = append(shown[floor], folder)
+			}
 		}
-		// The example also fails once a package has been renamed.
-		from, to, _ := strings.Cut(l.example, " ")
-		broken := maps.Clone(g)
-		broken[from] = append(slices.Clip(g[from]), to)
-		if _, exists := g[from]; !exists || len(l.violations(broken)) == 0 {
-			t.Errorf("the layer of %s does not refuse %s -> %s", l.from, from, to)
+	}
+	for floor, folders := range floors {
+		if !slices.Equal(shown[floor], folders) {
+			t.Errorf("floor %d has %q, but the page shows %q", floor, folders, shown[floor])
+		}
+	}
+}
+
+func TestFewPackagesArePublic(t *testing.T) {
+	var public []string
+	for name, files := range list(t, "GoFiles") {
+		hasCode := slices.ContainsFunc(files, func(file string) bool { return file != "doc.go" })
+		if hasCode && !slices.Contains(strings.Split(name, "/"), "internal") && floorOf(name) < floorOf("cmd") {
+			public = append(public, name)
+		}
+	}
+	if len(public) > 15 {
+		t.Errorf("%d packages can be imported, want at most 15: %q", len(public), public)
+	}
+}
+
+// Floors say nothing of other modules and of the standard library.
+func TestWhatPackagesLeaveOut(t *testing.T) {
+	libraries := []string{"registry", "offsets", "rebalance", "rebalance/consumer", "rebalance/membership"}
+	for _, c := range []struct {
+		why, field      string
+		packages, never []string
+	}{
+		{"a program chooses whether it links etcd", "Deps", libraries, []string{"go.etcd.io/"}},
+		{"only tests link package testing", "Deps", append([]string{"cmd/muster"}, libraries...), []string{"testing/"}},
+		{"state machines do no I/O", "Imports", []string{"rebalance", "rebalance/internal/turns", "internal/inspect/lag", "internal/group/authority",
+			"internal/group/position", "internal/kafka/assignor", "broker/internal/coord/group", "broker/internal/coord/txn"},
+			[]string{"net/", "os/", "go.etcd.io/", "github.com/twmb/franz-go/pkg/kgo/"}},
+	} {
+		all := list(t, c.field)
+		for _, name := range c.packages {
+			if len(all[name]) == 0 {
+				t.Errorf("there is no package %s", name)
+			}
+			for _, used := range all[name] {
+				if slices.ContainsFunc(c.never, func(prefix string) bool { return strings.HasPrefix(used+"/", prefix) }) {
+					t.Errorf("%s uses %s, but %s", name, used, c.why)
+				}
+			}
 		}
 	}
 }
@@ -126,7 +147,7 @@ func TestImports(t *testing.T) {
 func TestTestsOfLowPackagesImportNoDependents(t *testing.T) {
 	inputs.Files(t, root)
 	for name, allowed := range map[string][]string{
-		"registry":                {"registry/memory"}, // nearly every test needs a Store
+		"registry":                {"registry/memory", "internal/testkit/historytest"}, // both are small, and nearly every test needs a Store
 		"internal/inspect/groups": nil,
 	} {
 		list := exec.Command("go", "list", "-C", root, "-tags=integration", "-test", "-deps", "-f", "{{if .ForTest}}{{.ImportPath}}{{end}}", "./"+name)

@@ -12,11 +12,11 @@ import (
 func TestWrittenOnce(t *testing.T) {
 	rules := []struct{ text, place *regexp.Regexp }{
 		{regexp.MustCompile(`kgo\.NewClient\(`), regexp.MustCompile(`^(internal/kafka/client|cmd/muster/internal/demo)/`)},
-		// A Dialer without the registry has no rights. These files have no Store, dial Kafka, or only knock at a port.
-		{regexp.MustCompile(`(client|groupapi)\.Dialer\{\}|var \w+ \w*(client|groupapi)\.Dialer|groupapi\.Open\(|migrate\.NewCoordinator\(|groups\.AskLogs\(`),
-			regexp.MustCompile(`^(internal/inspect/groups/ends|offsets/migrate/client|cmd/muster/internal/(settings/logins|demo/.*)|broker/internal/registration/registration)\.go$`)},
-		// The text of another project's error belongs in internal/base/libtext. This file only trims one for display.
-		{regexp.MustCompile(`strings\.\w+\(\w+\.Error\(\), "[^"\\]{4,}"|\.Error\(\) [=!]= "[^"]|Op [=!]= "remote`), regexp.MustCompile(`^offsets/transfer/scan\.go$`)},
+		// A Dialer without the registry has no rights. These files have no Store, or dial Kafka.
+		{regexp.MustCompile(`(client|groupapi)\.Dialer\{\}|var \w+ \w*(client|groupapi)\.Dialer|migrate\.NewCoordinator\(`),
+			regexp.MustCompile(`^(offsets/migrate/client|cmd/muster/internal/(settings/logins|demo/.*))\.go$`)},
+		// The text of another project's error belongs in internal/base/libtext, which names it, so no place compares it directly.
+		{regexp.MustCompile(`strings\.\w+\(\w+\.Error\(\), "[^"\\]{4,}"|\.Error\(\) [=!]= "[^"]|Op [=!]= "remote`), nil},
 		{regexp.MustCompile(`"__consumer_offsets"`), regexp.MustCompile(`^registry/topics\.go$`)},
 		{regexp.MustCompile(`"muster-(daemon|migrate|offsets)"`), regexp.MustCompile(`^internal/kafka/private/`)},
 	}
@@ -32,8 +32,8 @@ func TestWrittenOnce(t *testing.T) {
 		}
 		source, err := fs.ReadFile(repo, file)
 		for i, r := range rules {
-			if text := r.text.Find(source); text != nil && !r.place.MatchString(file) {
-				t.Errorf("%s has %s, which belongs in %s", file, text, r.place)
+			if text := r.text.Find(source); text != nil && (r.place == nil || !r.place.MatchString(file)) {
+				t.Errorf("%s has %s, which is allowed only in %v", file, text, r.place)
 			} else if text != nil {
 				found[i] = true
 			}
@@ -44,7 +44,7 @@ func TestWrittenOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i, r := range rules {
-		if !found[i] {
+		if !found[i] && r.place != nil {
 			t.Errorf("%s has no %s", r.place, r.text)
 		}
 	}
