@@ -110,8 +110,8 @@ func (o *delivery) awaitRoom(limit int, fetch uint64, timeout <-chan time.Time) 
 	if o.room(limit) == nil {
 		return handOver
 	}
-	o.setAside(true)
-	defer o.setAside(false)
+	o.setBlocked(true)
+	defer o.setBlocked(false)
 	if o.d.c.cfg.Flush != nil && o.holdsMore(limit) {
 		o.callFlush()
 	}

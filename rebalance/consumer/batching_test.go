@@ -81,7 +81,7 @@ func TestFullBufferDeliversBatches(t *testing.T) {
 		idle, busy := b.startAt(0, 0), b.startAt(1, 0)
 		idle.feed(0, 90)
 		h.is(t, "[]")
-		busy.feed(0, 20) // it is within its share
+		busy.feed(0, 20) // it is within its quota
 		busy.feed(20, 60)
 		busy.feed(60, 160)
 		h.is(t, "[1@0+60 1@60+100]")

@@ -175,8 +175,8 @@ func (d *driver) deliverAll(o *delivery) {
 
 // deliverQueued delivers what the fetcher brings, until the worker must end.
 func (d *driver) deliverQueued(o *delivery) {
-	o.setAside(false)
-	defer o.setAside(true)
+	o.setBlocked(false)
+	defer o.setBlocked(true)
 	for {
 		select {
 		case <-o.queue.ready:

@@ -21,7 +21,7 @@ func idleQueues(b *bench, n int) (queues []*queue, plan func() (halted, resumed 
 	for range n {
 		o := &delivery{d: b.d}
 		b.d.turns.add(o, o)
-		o.setAside(false)
+		o.setBlocked(false)
 		b.d.turns.Reads(o.seat, true)
 		queues = append(queues, newQueue(o))
 	}

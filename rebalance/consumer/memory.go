@@ -107,10 +107,10 @@ func (o *delivery) endRun(bytes int, took time.Duration) (keep int64, cut bool) 
 	return o.d.turns.EndRun(o.seat, int64(bytes), took)
 }
 
-// setAside says whether the worker waits for something other than its stream.
-func (o *delivery) setAside(aside bool) {
+// setBlocked says whether the worker waits for something other than its stream.
+func (o *delivery) setBlocked(blocked bool) {
 	defer o.d.turns.lock().unlock()
-	o.d.turns.SetAside(o.seat, aside)
+	o.d.turns.SetBlocked(o.seat, blocked)
 }
 
 func (o *delivery) setGathered(bytes int64) {

@@ -33,7 +33,7 @@ func (m *Machine[O]) Reads(p *Partition[O], reads bool) {
 
 // Plan returns the changes since the last Plan. Call it before each poll.
 func (m *Machine[O]) Plan() (plan Plan[O]) {
-	plan.Poll = !m.scarce
+	plan.Poll = !m.underPressure
 	for _, p := range m.partitions {
 		if p.fetching == unread {
 			continue
@@ -45,7 +45,7 @@ func (m *Machine[O]) Plan() (plan Plan[O]) {
 		case m.mayFetch(p):
 			p.fetching = running
 			plan.Poll = true
-		case m.scarce && len(p.stream.partitions) > 1:
+		case m.underPressure && len(p.stream.partitions) > 1:
 			p.fetching = rationed
 		case was == running:
 			p.fetching = halted
@@ -85,26 +85,26 @@ func (m *Machine[O]) ResponseBytes(partitions int, each, most int64) int64 {
 }
 
 func (m *Machine[O]) mayFetch(p *Partition[O]) bool {
-	if m.scarce {
-		return p.isHungry() && !p.stream.full
+	if m.underPressure {
+		return p.isStarved() && !p.stream.full
 	}
-	return !p.queueFull && !p.inShare
+	return !p.queueFull && !p.inQuota
 }
 
-// isHungry reports whether the partition could deliver if it had records.
-func (p *Partition[O]) isHungry() bool { return p.fetched() == 0 && !p.aside && !p.paused }
+// isStarved reports whether the partition could deliver if it had records.
+func (p *Partition[O]) isStarved() bool { return p.fetched() == 0 && !p.blocked && !p.paused }
 
 // updateFetching asks for a Plan if a change of p lets a halted partition go on. A halt can wait for the next poll.
 func (m *Machine[O]) updateFetching(p *Partition[O]) {
-	wasScarce, wasFull := m.scarce, p.stream.full
-	if wasScarce {
-		m.scarce = m.bytes > m.limits.Pool-m.limits.Pool/4
+	wasUnderPressure, wasFull := m.underPressure, p.stream.full
+	if wasUnderPressure {
+		m.underPressure = m.bytes > m.limits.Pool-m.limits.Pool/4
 	} else {
-		m.scarce = m.bytes > m.limits.Pool
+		m.underPressure = m.bytes > m.limits.Pool
 	}
 	m.updateFull(p.stream)
-	recovered := wasScarce && !m.scarce
-	ranLow := m.scarce && wasFull && !p.stream.full
+	recovered := wasUnderPressure && !m.underPressure
+	ranLow := m.underPressure && wasFull && !p.stream.full
 	goesOn := p.Halted() && m.mayFetch(p)
 	m.replan = m.replan || recovered || ranLow || goesOn
 }

@@ -5,7 +5,7 @@ import "slices"
 // Limits are a consumer's sizes, in bytes.
 type Limits struct {
 	Total int64 // of all batches
-	Pool  int64 // the part of Total that any partition may take; the rest is for allowances and shares
+	Pool  int64 // the part of Total that any partition may take; the rest is for allowances and quotas
 	Queue int64 // of the fetched batches that wait behind a partition's current fetch
 	Huge  int64 // above this size, the streams take turns to open a batch beyond the pool
 }
@@ -18,10 +18,10 @@ type Machine[O any] struct {
 	crowded    []*stream[O] // those whose line for memory is not empty
 	huge       gate[O]
 
-	bytes  int64 // of all partitions
-	paused int64 // the fetched bytes that paused partitions have set aside
-	scarce bool
-	events uint64 // the runs and fetches so far
+	bytes         int64 // of all partitions
+	paused        int64 // the fetched bytes that paused partitions have kept
+	underPressure bool
+	events        uint64 // the runs and fetches so far
 
 	woken  []*Partition[O]
 	replan bool
@@ -32,7 +32,7 @@ type stream[O any] struct {
 	partitions []*Partition[O]
 	handler    gate[O]
 	memory     gate[O] // its holder has a batch open beyond the pool
-	load       int64   // the bytes of the partitions whose turn lasts, unless they are aside
+	load       int64   // the bytes of the partitions whose turn lasts, unless they are blocked
 	full       bool    // load has exceeded the allowance, and has not yet fallen to half of it
 	fast       bool    // the last run was
 }
@@ -47,14 +47,16 @@ type Partition[O any] struct {
 	queued, inHand int64 // fetched bytes
 	open           int64 // decompressed bytes
 	gathered       int64 // the bytes of the batch that a handler for batches has
-	wants          int64 // the size of the batch that waits for memory, or unmeasured, or measuring
 
-	aside, paused bool
-	awaitsHuge    bool
-	queueFull     bool // queued has exceeded its limit, and has not yet fallen to half of it
-	inShare       bool // the turn has ended, and the partition still holds its share
-	reopens       bool // an open batch was closed early since the partition last held nothing
-	fetching      fetching
+	request memoryRequest
+	wants   int64 // the size of the batch, while the request is measured
+
+	blocked, paused bool
+	awaitsHuge      bool
+	queueFull       bool // queued has exceeded its limit, and has not yet fallen to half of it
+	inQuota         bool // the turn has ended, and the partition still holds its quota
+	reopens         bool // an open batch was closed early since the partition last held nothing
+	fetching        fetching
 
 	turn work // the runs since the last fetch
 }
@@ -64,14 +66,14 @@ func New[O any](limits Limits) *Machine[O] {
 	return &Machine[O]{limits: limits, streams: map[any]*stream[O]{}}
 }
 
-// Add returns a new partition of the stream with that key. It is aside, and is not read yet.
+// Add returns a new partition of the stream with that key. It is blocked, and is not read yet.
 func (m *Machine[O]) Add(owner O, streamKey any) *Partition[O] {
 	s := m.streams[streamKey]
 	if s == nil {
 		s = &stream[O]{key: streamKey}
 		m.streams[streamKey] = s
 	}
-	p := &Partition[O]{owner: owner, stream: s, aside: true}
+	p := &Partition[O]{owner: owner, stream: s, blocked: true}
 	s.partitions = append(s.partitions, p)
 	m.partitions = append(m.partitions, p)
 	return p
@@ -80,7 +82,7 @@ func (m *Machine[O]) Add(owner O, streamKey any) *Partition[O] {
 // Remove forgets a partition whose worker has closed its batch and ended its run. Its fetched bytes count
 // until [Machine.Holds] says that they are gone.
 func (m *Machine[O]) Remove(p *Partition[O]) {
-	m.SetAside(p, true)
+	m.SetBlocked(p, true)
 	s := p.stream
 	s.partitions = without(s.partitions, p)
 	m.partitions = without(m.partitions, p)
@@ -92,42 +94,36 @@ func (m *Machine[O]) Remove(p *Partition[O]) {
 
 // Holds says how many fetched bytes wait in the partition's queue, and how many its worker has taken from there.
 func (m *Machine[O]) Holds(p *Partition[O], queued, inHand int64) {
-	m.count(p, -1)
-	if queued+inHand > p.fetched() {
-		p.turn = work{}
-		p.fetchedAt = m.countEvent()
-	}
-	if queued+inHand == 0 {
-		p.inShare = false
-		p.reopens = false
-	}
-	p.queued, p.inHand = queued, inHand
-	p.queueFull = exceeds(queued, m.limits.Queue, p.queueFull)
-	m.recount(p)
+	m.update(p, func() {
+		if queued+inHand > p.fetched() {
+			p.turn = work{}
+			p.fetchedAt = m.countEvent()
+		}
+		if queued+inHand == 0 {
+			p.inQuota = false
+			p.reopens = false
+		}
+		p.queued, p.inHand = queued, inHand
+		p.queueFull = exceeds(queued, m.limits.Queue, p.queueFull)
+	})
 }
 
 // Gathered says how many bytes a handler for batches has of the partition. They take the place of fetched ones.
 func (m *Machine[O]) Gathered(p *Partition[O], bytes int64) {
-	m.count(p, -1)
-	p.gathered = bytes
-	m.recount(p)
+	m.update(p, func() { p.gathered = bytes })
 }
 
-// SetAside says whether the partition's worker waits for something other than its stream.
-func (m *Machine[O]) SetAside(p *Partition[O], aside bool) {
-	m.count(p, -1)
-	p.aside = aside
-	m.recount(p)
+// SetBlocked says whether the partition's worker waits for something other than its stream.
+func (m *Machine[O]) SetBlocked(p *Partition[O], blocked bool) {
+	m.update(p, func() { p.blocked = blocked })
 }
 
 // SetPaused says whether the application has paused the partition.
 func (m *Machine[O]) SetPaused(p *Partition[O], paused bool) {
-	m.count(p, -1)
-	p.paused = paused
-	m.recount(p)
+	m.update(p, func() { p.paused = paused })
 }
 
-// MustDrop reports whether a partition that is aside must drop all that it holds. A short pause of all
+// MustDrop reports whether a partition that is blocked must drop all that it holds. A short pause of all
 // partitions should cost no fetch, so they keep their batches until those fill the pool by themselves.
 func (m *Machine[O]) MustDrop(p *Partition[O]) bool { return p.paused && m.paused > m.limits.Pool }
 
@@ -158,21 +154,26 @@ func (m *Machine[O]) Bytes() int64 { return m.bytes }
 func (p *Partition[O]) fetched() int64 { return p.queued + p.inHand }
 func (p *Partition[O]) bytes() int64   { return p.fetched() + p.open }
 
-// count adds the partition's bytes to the sums, or with -1 takes them out before a change.
-func (m *Machine[O]) count(p *Partition[O], sign int64) {
-	bytes := sign * p.bytes()
-	m.bytes += bytes + sign*p.gathered
-	switch {
-	case p.aside && p.paused:
-		m.paused += sign * p.fetched()
-	case !p.aside && !p.awaitsHuge && !p.inShare:
-		p.stream.load += bytes
+// change keeps the sums right while f changes the partition: its bytes leave them before, and return afterwards.
+func (m *Machine[O]) change(p *Partition[O], f func()) {
+	count := func(sign int64) {
+		bytes := sign * p.bytes()
+		m.bytes += bytes + sign*p.gathered
+		switch {
+		case p.blocked && p.paused:
+			m.paused += sign * p.fetched()
+		case !p.blocked && !p.awaitsHuge && !p.inQuota:
+			p.stream.load += bytes
+		}
 	}
+	count(-1)
+	f()
+	count(1)
 }
 
-// recount ends a change of a partition.
-func (m *Machine[O]) recount(p *Partition[O]) {
-	m.count(p, 1)
+// update makes a change that may free memory, and lets those go on who have waited for it.
+func (m *Machine[O]) update(p *Partition[O], f func()) {
+	m.change(p, f)
 	m.admitWaiting()
 	m.updateFetching(p)
 }

@@ -105,7 +105,7 @@ func newWorld(t *testing.T, r *rand.Rand, speeds []time.Duration) *world {
 func (x *world) add(s *handler, batchRecords, ratio, batches int64) *worker {
 	w := &worker{stream: s, batchRecords: batchRecords, ratio: ratio, end: batches * batchRecords, overtakers: map[*worker]bool{}}
 	w.seat = x.m.Add(w, s)
-	x.m.SetAside(w.seat, false)
+	x.m.SetBlocked(w.seat, false)
 	x.startFetch(w)
 	x.workers, s.workers = append(x.workers, w), append(s.workers, w)
 	return w
@@ -233,7 +233,7 @@ func (x *world) proceed(w *worker) {
 	case w.paused:
 		w.waits = forResume
 		x.close(w, true)
-		x.m.SetAside(w.seat, true)
+		x.m.SetBlocked(w.seat, true)
 		if x.m.MustDrop(w.seat) {
 			w.fetchedTo, w.keptTo, w.read = w.next, 0, false
 			x.m.Reads(w.seat, false)
@@ -359,7 +359,7 @@ func (x *world) pause(w *worker, on bool) {
 	clear(w.overtakers)
 	x.m.SetPaused(w.seat, on)
 	if !on && (w.waits == forResume || w.waits == forFetch) {
-		x.m.SetAside(w.seat, false)
+		x.m.SetBlocked(w.seat, false)
 		x.proceed(w)
 	}
 	x.settle()

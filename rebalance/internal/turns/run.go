@@ -75,14 +75,14 @@ func (m *Machine[O]) endSlowTurn(p *Partition[O]) (keep int64, cut bool) {
 	if !p.turn.isSlow() {
 		return 0, false
 	}
-	share := m.limits.Total / 2 / int64(len(m.partitions))
+	quota := m.limits.Total / 2 / int64(len(m.partitions))
 	holdsGate := p.stream.memory.holder == p || m.huge.holder == p
-	if p.inShare && p.bytes() <= share && !holdsGate {
+	if p.inQuota && p.bytes() <= quota && !holdsGate {
 		return 0, false
 	}
 	// The last eighth of the total stays free for the allowances.
 	room := m.limits.Total - m.limits.Total/8 - (m.bytes - p.bytes())
-	keep = max(min(share, room), 0)
+	keep = max(min(quota, room), 0)
 	// The records that it keeps will have the handler too, so they help to pay for the cut.
 	expected := float64(p.turn.took) * float64(p.turn.bytes+min(keep, p.bytes())) / float64(p.turn.bytes)
 	if expected < float64(turnLimit(p)) || !m.othersWait(p) {
@@ -91,24 +91,22 @@ func (m *Machine[O]) endSlowTurn(p *Partition[O]) (keep int64, cut bool) {
 	if p.bytes() > keep {
 		return keep, true
 	}
-	m.leaveMemoryGates(p) // its batch now counts as its share
-	m.count(p, -1)
-	p.inShare = true
-	m.recount(p)
+	m.leaveMemoryGates(p) // its batch now counts as its quota
+	m.update(p, func() { p.inQuota = true })
 	return 0, false
 }
 
 // Kept says that the partition has obeyed a cut, and has only so many bytes left, which are in its queue.
 func (m *Machine[O]) Kept(p *Partition[O], bytes int64) {
 	m.leaveMemoryGates(p)
-	m.count(p, -1)
-	p.queued = bytes
-	p.inHand = 0
-	p.open = 0
-	p.queueFull = false
-	p.inShare = true
-	p.turn = work{}
-	m.recount(p)
+	m.update(p, func() {
+		p.queued = bytes
+		p.inHand = 0
+		p.open = 0
+		p.queueFull = false
+		p.inQuota = true
+		p.turn = work{}
+	})
 }
 
 // turnLimit returns how much of the handler's time a slow turn gets while others wait.
@@ -124,7 +122,7 @@ func (m *Machine[O]) othersWait(p *Partition[O]) bool {
 	if len(s.memory.line) > 0 || m.HoldsHuge(p) {
 		return true
 	}
-	return m.scarce && s.full && slices.ContainsFunc(s.partitions, func(other *Partition[O]) bool {
-		return other.fetching != unread && other.isHungry()
+	return m.underPressure && s.full && slices.ContainsFunc(s.partitions, func(other *Partition[O]) bool {
+		return other.fetching != unread && other.isStarved()
 	})
 }
