@@ -1,11 +1,6 @@
-// Package broker is the daemon. It checks the configuration, assembles the parts below
-// broker/internal, and starts and stops them in order. No part refers back to this
-// package. docs/architecture.md describes the parts. Only a program that runs a daemon needs this
-// package; a test can use broker/brokertest.
-//
-// Importing the package sets the WAL segment size of every etcd in the process to 8 MB. etcd's
-// imports also add /debug/pprof/ and other pages below /debug/ to http.DefaultServeMux, so serve
-// your own pages from another mux. For a daemon in a test, use package brokertest.
+// Package broker is not for users: it is the daemon, and a test can start one with broker/brokertest.
+// It checks the configuration, assembles the parts below broker/internal, and starts and stops them in
+// order. No part refers back to this package. docs/architecture.md describes the parts.
 package broker
 
 import (
@@ -88,9 +83,9 @@ type Daemon struct {
 	dial      func(context.Context, string) (net.Conn, error) // replaces TCP in tests
 	statDisk  func(path string) (total, free int64)           // replaces diskspace.Stat in tests
 
-	agents  *agent.Desk        // nil with noVigil
-	vigil   *deathwatch.Server // likewise, and until the daemon serves it
-	noVigil bool               // simulations have no sockets
+	agents       *agent.Desk        // nil with noDeathwatch
+	deathwatch   *deathwatch.Server // likewise, and until the daemon serves it
+	noDeathwatch bool               // simulations have no sockets
 
 	guard         *guard.Guard
 	confirmer     *guard.Confirmer
@@ -125,7 +120,7 @@ type Daemon struct {
 	oldClients     *oldclients.Keeper
 	mirror         *mirror.Mirror
 	lanes          *produce.Lanes
-	windows        *fetchcache.Windows
+	windows        *fetchcache.Cache
 	holds          *holds.Holds
 	gate           *cutover.Gate
 	cutover        *cutovercoord.Coordinator
@@ -261,7 +256,7 @@ func (d *Daemon) runParts(ctx context.Context) (err error) {
 	d.undo = append(d.undo, d.registration.Close) // unregister before the logs close
 	marker := d.newMarker()
 	d.phase.enter(stepServe)
-	if err = d.serveVigil(); err != nil {
+	if err = d.serveDeathwatch(); err != nil {
 		return err
 	}
 	d.registration.Pulse.Beat()

@@ -10,7 +10,7 @@ import (
 
 // assembleAgents creates the part that serves the agents of other hosts.
 func (d *Daemon) assembleAgents() {
-	if d.noVigil {
+	if d.noDeathwatch {
 		return
 	}
 	cfg := &d.cfg
@@ -20,21 +20,21 @@ func (d *Daemon) assembleAgents() {
 	metric.GaugeFunc(d.metrics, "vigil_agents", "Agents that are connected to this daemon.", d.agents.Count)
 }
 
-// serveVigil watches the consumers on this host, and revokes the lease of one whose
+// serveDeathwatch watches the consumers on this host, and revokes the lease of one whose
 // process has ended.
-func (d *Daemon) serveVigil() error {
-	if d.noVigil {
+func (d *Daemon) serveDeathwatch() error {
+	if d.noDeathwatch {
 		return nil
 	}
 	_, _, watched := shareOpenFiles(openFileLimit())
 	s, err := deathwatch.Serve(deathwatch.ServerOptions{Store: d.shortcut(), Root: d.cfg.Root, ClusterID: d.dir.ClusterID(), Broker: d.cfg.ID,
-		Path: d.cfg.LocalSocket, MaxConnections: watched, Hooks: d.metrics.VigilHooks(), Logger: d.log})
+		Path: d.cfg.LocalSocket, MaxConnections: watched, Hooks: d.metrics.DeathwatchHooks(), Logger: d.log})
 	if err != nil {
 		return fmt.Errorf("%w (--local-socket)", err)
 	}
 	metric.GaugeFunc(d.metrics, "vigil_processes", "Processes on this node that the daemon watches.", s.Connections)
 	metric.GaugeFunc(d.metrics, "vigil_sessions", "Sessions of the processes that the daemon watches.", s.Sessions)
-	d.vigil = s
+	d.deathwatch = s
 	d.agents.Open(s, d.dir.ClusterID())
 	d.undo = append(d.undo, s.Close)
 	return nil

@@ -152,7 +152,7 @@ func (d *Daemon) Ready() (bool, []Check) {
 		if d.server.Behind() {
 			checks = append(checks, Check{Name: "member", Reason: "this daemon's etcd member is behind the cluster, and has yet to catch up"})
 		}
-		if err := d.vigil.SocketError(); err != nil {
+		if err := d.deathwatch.SocketError(); err != nil {
 			checks = append(checks, Check{Name: "socket", Reason: err.Error()})
 		}
 		if err := d.offsetsError(); err != nil {

@@ -32,7 +32,7 @@ func startVirtual(cfg Config, store registry.Store, ln *pipeListener) (*Daemon, 
 	d := newDaemon(cfg)
 	d.listener, d.advertise = ln, advertise
 	d.dial = ln.dialPeer
-	d.noVigil = true
+	d.noDeathwatch = true
 	d.statDisk = func(string) (total, free int64) { return 0, 0 } // the real disk must not matter
 	if d.dir, err = datadir.Open(d.ctx, cfg.DataDir, cfg.ID); err != nil {
 		return nil, err

@@ -23,7 +23,7 @@ const (
 	stopLimit = 2 * time.Second
 	// complaintPause is the least time between two warnings about one lasting failure.
 	complaintPause = time.Minute
-	// maxReasonBytes keeps a refusal within a line of vigil's protocol.
+	// maxReasonBytes keeps a refusal within a line of deathwatch's protocol.
 	maxReasonBytes = 600
 )
 

@@ -29,8 +29,8 @@ type DeskOptions struct {
 type Desk struct {
 	o DeskOptions
 	// Open sets these before the first request.
-	vigil     *deathwatch.Server
-	clusterID string
+	deathwatch *deathwatch.Server
+	clusterID  string
 
 	mu     sync.Mutex
 	visits map[context.Context]*visit // by Caller.Conn
@@ -56,7 +56,7 @@ type visit struct {
 func NewDesk(o DeskOptions) *Desk { return &Desk{o: o, visits: map[context.Context]*visit{}} }
 
 // Open gives the Desk the server that checks and revokes sessions.
-func (d *Desk) Open(s *deathwatch.Server, clusterID string) { d.vigil, d.clusterID = s, clusterID }
+func (d *Desk) Open(s *deathwatch.Server, clusterID string) { d.deathwatch, d.clusterID = s, clusterID }
 
 // Serve carries out a request, and returns the response.
 func (d *Desk) Serve(ctx context.Context, c Caller, value []byte) []byte {
@@ -143,7 +143,7 @@ func (d *Desk) revoke(ctx context.Context, c Caller, req request) (denied map[in
 	if len(list) == 0 {
 		return denied, nil
 	}
-	return denied, d.vigil.Revoke(ctx, list, req.Agent.Host)
+	return denied, d.deathwatch.Revoke(ctx, list, req.Agent.Host)
 }
 
 // check returns the groups of the claims that are true, and refuses the others in res.
@@ -160,7 +160,7 @@ func (d *Desk) check(ctx context.Context, c Caller, claims []claim, res *respons
 	if len(list) == 0 {
 		return watched, nil
 	}
-	list, err := d.vigil.Standing(ctx, list)
+	list, err := d.deathwatch.Standing(ctx, list)
 	if err != nil {
 		return nil, fmt.Errorf("read the registrations: %w", err)
 	}
@@ -238,7 +238,7 @@ func (d *Desk) TellAgents() []byte {
 
 // TellWatched returns this daemon's part of the answer to AskWatched.
 func (d *Desk) TellWatched(group string) []byte {
-	leases := d.vigil.Leases(d.o.Root.Group(group).IDs())
+	leases := d.deathwatch.Leases(d.o.Root.Group(group).IDs())
 	d.eachVisit(func(v *visit) {
 		var own []registry.LeaseID
 		for lease, g := range v.groups {

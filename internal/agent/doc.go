@@ -1,6 +1,6 @@
 // Package agent watches the members on a host that has no daemon.
 //
-// An [Agent] serves vigil's socket, but has no right over leases. It keeps one connection to the Kafka port
+// An [Agent] serves deathwatch's socket, but has no right over leases. It keeps one connection to the Kafka port
 // of any daemon, whose [Desk] checks each session when the member asks, and revokes it when the agent reports
 // the member's death. The messages are JSON in a tagged field of ApiVersions, which earlier daemons ignore.
 //

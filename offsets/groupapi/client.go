@@ -1,6 +1,6 @@
-// Package groupapi asks Muster's daemons or Kafka's brokers about groups, about their offsets
-// in the topic __consumer_offsets, and about where logs start and end. It also changes the
-// offsets of groups that have no members.
+// Package groupapi is not for users, except for [Dialer] and [NewDialer]. It asks Muster's daemons or
+// Kafka's brokers about groups, about their offsets in the topic __consumer_offsets, and about where
+// logs start and end. It also changes the offsets of groups that have no members.
 package groupapi
 
 import (

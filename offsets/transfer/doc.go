@@ -1,5 +1,5 @@
-// Package transfer shows, resets, imports and exports the offsets of groups, in the registry and in
-// the topic __consumer_offsets.
+// Package transfer is not for users' programs: it is the inside of "muster offsets". It shows, resets,
+// imports and exports the offsets of groups, in the registry and in the topic __consumer_offsets.
 //
 // # Files
 //

@@ -85,8 +85,8 @@ func (l Line) home() int32 {
 // partialMark is the first line of an incomplete export.
 const partialMark = "# incomplete export"
 
-// noLogMetadata marks a checkpoint in JSON. Release 0.7 refuses a file with a field that it does not know,
-// but ignores the metadata of an offset in the registry. The other formats have no place for the mark.
+// noLogMetadata marks a checkpoint in JSON, where an offset in the registry has no other metadata.
+// The other formats have no place for the mark.
 const noLogMetadata = "muster:no-log"
 
 // WriteIncomplete is like Write, but marks the file so that Read and Parse refuse it.

@@ -77,9 +77,9 @@ func (n *notices) close() {
 	}
 }
 
-// brokersKnown passes the ids of the live daemons to the vigil client.
+// brokersKnown passes the ids of the live daemons to the deathwatch client.
 func (m *Membership) brokersKnown(keys registry.Snapshot) {
-	if m.vigil == nil {
+	if m.deathwatch == nil {
 		return
 	}
 	var ids []int32
@@ -88,7 +88,7 @@ func (m *Membership) brokersKnown(keys registry.Snapshot) {
 			ids = append(ids, id)
 		}
 	}
-	m.vigil.Brokers(ids)
+	m.deathwatch.Brokers(ids)
 	// What looks like a restore may be a new cluster. That has its id once a daemon has registered.
 	if keys.Restores != m.identified && len(ids) > 0 {
 		m.identified = keys.Restores
@@ -127,7 +127,7 @@ func (n *notices) setCluster(id string) {
 
 // noticeOf returns what a registration says of its secret, or "" if no daemon watches the process.
 func (m *Membership) noticeOf(secret deathwatch.Secret) string {
-	if m.vigil == nil {
+	if m.deathwatch == nil {
 		return ""
 	}
 	return secret.Notice()
@@ -135,14 +135,14 @@ func (m *Membership) noticeOf(secret deathwatch.Secret) string {
 
 // watchMe asks the daemon to watch a newly registered session.
 func (m *Membership) watchMe(s *registry.Session, reg registry.Registration, secret deathwatch.Secret) {
-	if m.vigil != nil {
-		m.vigil.Add(s.Lease(), reg.Key, secret)
+	if m.deathwatch != nil {
+		m.deathwatch.Add(s.Lease(), reg.Key, secret)
 	}
 }
 
 // watchNoMore stops the watch on a session that has ended or is about to end.
 func (m *Membership) watchNoMore(s *registry.Session) {
-	if m.vigil != nil {
-		m.vigil.Remove(s.Lease())
+	if m.deathwatch != nil {
+		m.deathwatch.Remove(s.Lease())
 	}
 }

@@ -142,7 +142,7 @@ func (m *Membership) takeSeat(ctx context.Context) ([]registry.KV, error) {
 	}
 	watcher := view.watcher(ctx, m)
 	seated := m.post(func() {
-		m.seat, m.vigil = s, watcher
+		m.seat, m.deathwatch = s, watcher
 		m.takeSnapshot()
 	})
 	if !seated {

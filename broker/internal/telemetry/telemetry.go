@@ -1,5 +1,5 @@
 // Package telemetry holds a daemon's Prometheus registry, and instruments the libraries
-// that report through hooks: the wire server, the registry's store and view, and vigil.
+// that report through hooks: the wire server, the registry's store and view, and deathwatch.
 // The daemon's other parts register their own metrics.
 package telemetry
 
@@ -40,8 +40,8 @@ type Metrics struct {
 	storeCalls [registry.CallKinds][storeResults]prometheus.Counter
 	storeTimes [registry.CallKinds]prometheus.Observer
 
-	vigilDeaths, vigilRefused *prometheus.CounterVec
-	vigilTimes                prometheus.Observer
+	deathwatchDeaths, deathwatchRefused *prometheus.CounterVec
+	deathwatchTimes                     prometheus.Observer
 }
 
 // Reasons of muster_view_relists_total.
@@ -62,11 +62,11 @@ func New(log *slog.Logger) *Metrics {
 		viewRelists: metric.CountersBy(r, "view_relists_total",
 			"Times that brokers and topics were listed again because a watch could not continue, by reason.", "reason", relistWatch, relistCompacted),
 		startSeconds: metric.Gauges(r, "start_seconds", "Time that each step of the daemon's start took.", "step"),
-		vigilDeaths: metric.CountersBy(r, "vigil_revocations_total",
+		deathwatchDeaths: metric.CountersBy(r, "vigil_revocations_total",
 			"Sessions whose process exited without closing them, on this node or beside one of its agents, by the result of revoking their lease.", "result", deathwatch.DeathResults[:]...),
-		vigilRefused: metric.CountersBy(r, "vigil_refusals_total",
+		deathwatchRefused: metric.CountersBy(r, "vigil_refusals_total",
 			"Refused requests to watch a process or session, by reason.", "reason", deathwatch.RefusalReasons[:]...),
-		vigilTimes: metric.Histogram(r, "vigil_revocation_duration_seconds",
+		deathwatchTimes: metric.Histogram(r, "vigil_revocation_duration_seconds",
 			"Time from the exit of a member's process until its lease is revoked.", storeBuckets).WithLabelValues(),
 	}
 	calls := metric.Counters(r, "store_calls_total", "Calls to the registry's store, by call and result.", "call", "result")
@@ -189,16 +189,16 @@ func (m *Metrics) ViewEvent(e registry.ViewEvent) {
 	}
 }
 
-// VigilHooks returns the hooks for the vigil server.
-func (m *Metrics) VigilHooks() deathwatch.Hooks {
+// DeathwatchHooks returns the hooks for the deathwatch server.
+func (m *Metrics) DeathwatchHooks() deathwatch.Hooks {
 	return deathwatch.Hooks{
 		OnDeath: func(i deathwatch.DeathInfo) {
-			m.vigilDeaths.WithLabelValues(string(i.Result)).Inc()
+			m.deathwatchDeaths.WithLabelValues(string(i.Result)).Inc()
 			if i.Result == deathwatch.DeathRevoked {
-				m.vigilTimes.Observe(i.Took.Seconds())
+				m.deathwatchTimes.Observe(i.Took.Seconds())
 			}
 		},
-		OnRefused: func(r deathwatch.RefusalReason) { m.vigilRefused.WithLabelValues(string(r)).Inc() },
+		OnRefused: func(r deathwatch.RefusalReason) { m.deathwatchRefused.WithLabelValues(string(r)).Inc() },
 	}
 }
 

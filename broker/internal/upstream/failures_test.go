@@ -30,7 +30,7 @@ import (
 type trafficRig struct {
 	*brokersRig
 	lanes   *produce.Lanes
-	windows *fetchcache.Windows
+	windows *fetchcache.Cache
 	clients sync.WaitGroup
 }
 

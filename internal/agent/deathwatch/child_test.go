@@ -23,7 +23,7 @@ import (
 )
 
 // The tests kill real processes: this program, started again with childVariable.
-const childVariable = "MUSTER_VIGIL_CHILD"
+const childVariable = "MUSTER_DEATHWATCH_CHILD"
 
 // childConfig is what a child is to do.
 type childConfig struct {

@@ -86,7 +86,7 @@ func Ask(o ClientOptions) *Client {
 	if o.Path == "" {
 		o.Path = os.Getenv(PathVariable)
 	}
-	c := &Client{o: o, log: o.Logger.With("part", "vigil"), changed: make(chan struct{}, 1), sessions: map[registry.LeaseID]wish{}}
+	c := &Client{o: o, log: o.Logger.With("part", "deathwatch"), changed: make(chan struct{}, 1), sessions: map[registry.LeaseID]wish{}}
 	ctx, cancel := context.WithCancel(context.Background())
 	c.cancel = cancel
 	if supported {

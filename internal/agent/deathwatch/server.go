@@ -125,7 +125,7 @@ func newServer(o ServerOptions) *Server {
 	if o.look == 0 {
 		o.look = lookPause
 	}
-	s := &Server{o: o, log: o.Logger.With("part", "vigil"), watches: map[*watch]struct{}{}, reported: map[claim]*revocation{}, calls: make(chan struct{}, maxCalls)}
+	s := &Server{o: o, log: o.Logger.With("part", "deathwatch"), watches: map[*watch]struct{}{}, reported: map[claim]*revocation{}, calls: make(chan struct{}, maxCalls)}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }

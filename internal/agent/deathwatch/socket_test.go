@@ -29,7 +29,7 @@ type socketRig struct {
 
 func newSocketRig(t *testing.T, look time.Duration) *socketRig {
 	// A test's name could make the path too long for a socket.
-	top, err := os.MkdirTemp("", "vigil")
+	top, err := os.MkdirTemp("", "watch")
 	must(t, err)
 	t.Cleanup(func() { os.RemoveAll(top) })
 	r := &socketRig{t: t, dir: filepath.Join(top, "d"), path: filepath.Join(top, "d", "s")}

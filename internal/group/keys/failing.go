@@ -35,8 +35,8 @@ type Batch struct {
 	ReadUncommitted bool // aborted records are among them
 }
 
-// Before returns text after the name of the batch, if there is one. That name is also the stored form of a Batch. The
-// consumers of release 0.7 write it under --exec, without the parenthesis, and the tools of each release show it.
+// Before returns text after the name of the batch, if there is one. That name is also the stored form of a Batch.
+// Stored names may lack the parenthesis.
 func (b Batch) Before(text string) string {
 	if b == (Batch{}) {
 		return text

@@ -108,7 +108,7 @@ func remoteError(code int16, message *string) error {
 
 func (r router) Admit() error { return r.local.Admit() }
 
-// sendChange gets a ticket, and sends req with it in tags. A daemon of release 0.3 issues none.
+// sendChange gets a ticket, and sends req with it in tags.
 func (r router) sendChange(ctx context.Context, to api.Broker, group string, req kmsg.Request, tags *kmsg.Tags) (kmsg.Response, error) {
 	ask := &kmsg.ReadShareGroupStateSummaryRequest{GroupID: group}
 	ask.UnknownTags.Set(private.TagTicket, nil)

@@ -88,7 +88,7 @@ func (m *machine) setLifetime(topic string, s upstream.Settings, now time.Time) 
 }
 
 // followSettings asks Kafka for the settings that the machine needs, until ctx ends.
-func (w *Windows) followSettings(ctx context.Context) {
+func (w *Cache) followSettings(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():

@@ -30,7 +30,7 @@ const (
 
 // A conn sends the requests of one kind to a source, one at a time.
 type conn struct {
-	windows *Windows
+	windows *Cache
 	source  *source
 	kind    requestKind
 	work    <-chan struct{}

@@ -11,7 +11,7 @@
 //
 // The machine makes all decisions, and does no I/O: machine.go has the partitions and their
 // routes, read.go the readers, jobs.go and session.go the requests to Kafka, convert.go the
-// conversions, and buffer.go the memory. Windows is the driver. It reads Kafka's responses itself
+// conversions, and buffer.go the memory. Cache is the driver. It reads Kafka's responses itself
 // (conn.go), so that records go from the socket straight into memory that is already counted.
 //
 // Invariants:

@@ -33,7 +33,7 @@ const (
 	maxReserve = 16 << 20
 )
 
-// Options configure Windows. All fields are required.
+// Options configure a Cache. All fields are required.
 type Options struct {
 	Kafka   *upstream.Cluster
 	Buffer  int64 // bytes
@@ -41,8 +41,8 @@ type Options struct {
 	Logger  *slog.Logger
 }
 
-// Windows serves the readers of a daemon while Run runs. It is safe for concurrent use.
-type Windows struct {
+// A Cache serves the readers of a daemon while Run runs. It is safe for concurrent use.
+type Cache struct {
 	kafka *upstream.Cluster
 	log   *slog.Logger
 	limit int
@@ -65,10 +65,10 @@ type Windows struct {
 // signals wake the connections of a source, by the kind of their requests.
 type signals [forJoiners + 1]chan struct{}
 
-// New returns Windows that are empty.
-func New(o Options) *Windows {
+// New returns an empty Cache.
+func New(o Options) *Cache {
 	limit := int(min(o.Buffer, math.MaxInt))
-	w := &Windows{kafka: o.Kafka, log: o.Logger, limit: limit, machine: newMachine(limit-min(limit/8, maxReserve), mapMemory, unmapMemory),
+	w := &Cache{kafka: o.Kafka, log: o.Logger, limit: limit, machine: newMachine(limit-min(limit/8, maxReserve), mapMemory, unmapMemory),
 		wake: make(chan struct{}, 1), convert: make(chan struct{}, 1), signals: map[*source]*signals{}, convertedBytes: o.Kafka.Converted("fetch")}
 	w.settings = make(chan struct{}, 1)
 	read := metric.Counters(o.Metrics, "kafka_read_bytes_total", "Bytes of records that readers got from the fetch cache, and that the daemon fetched from Kafka.", "from")
@@ -81,7 +81,7 @@ func New(o Options) *Windows {
 }
 
 // do passes an event to the machine, and carries out its actions.
-func (w *Windows) do(event func(m *machine, now time.Time)) {
+func (w *Cache) do(event func(m *machine, now time.Time)) {
 	w.mu.Lock()
 	m := w.machine
 	m.setRoutes(w.kafka.Routes())
@@ -118,7 +118,7 @@ func (w *Windows) do(event func(m *machine, now time.Time)) {
 	}
 }
 
-func (w *Windows) signal(s *source) {
+func (w *Cache) signal(s *source) {
 	to := w.signals[s]
 	if to == nil {
 		to = &signals{make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)}
@@ -134,10 +134,10 @@ func (w *Windows) signal(s *source) {
 
 // MaxResponse returns how many bytes of records one response should have at most, so that a few
 // slow clients cannot hold all memory.
-func (w *Windows) MaxResponse() int { return w.limit / 8 }
+func (w *Cache) MaxResponse() int { return w.limit / 8 }
 
 // Read returns records from one chunk, or says why there are none. It never waits for Kafka.
-func (w *Windows) Read(q *Query) (r Result) {
+func (w *Cache) Read(q *Query) (r Result) {
 	w.do(func(m *machine, now time.Time) { r = m.read(q, now) })
 	if r.Region == nil {
 		return r
@@ -152,7 +152,7 @@ func (w *Windows) Read(q *Query) (r Result) {
 }
 
 // Stop ends the wait of a reader.
-func (w *Windows) Stop(waiter *Waiter) {
+func (w *Cache) Stop(waiter *Waiter) {
 	w.do(func(m *machine, now time.Time) {
 		waiter.stop()
 		m.redeem(&waiter.promise, now)
@@ -160,21 +160,21 @@ func (w *Windows) Stop(waiter *Waiter) {
 }
 
 // Trimmed says that Kafka has deleted the records of a partition before start.
-func (w *Windows) Trimmed(topic string, partition int32, start int64) {
+func (w *Cache) Trimmed(topic string, partition int32, start int64) {
 	w.do(func(m *machine, _ time.Time) {
 		m.trimmed(registry.TopicPartition{Topic: topic, Number: partition}, start)
 	})
 }
 
 // Listed says that Kafka has told a client that a partition's log reaches an offset.
-func (w *Windows) Listed(topic string, partition int32, end int64) {
+func (w *Cache) Listed(topic string, partition int32, end int64) {
 	w.do(func(m *machine, now time.Time) {
 		m.listed(registry.TopicPartition{Topic: topic, Number: partition}, end, now)
 	})
 }
 
 // Run fetches and converts until ctx ends, and then frees the buffer.
-func (w *Windows) Run(ctx context.Context) {
+func (w *Cache) Run(ctx context.Context) {
 	var workers sync.WaitGroup
 	defer w.do(func(m *machine, _ time.Time) { m.close() })
 	defer workers.Wait()
@@ -207,7 +207,7 @@ func (w *Windows) Run(ctx context.Context) {
 }
 
 // connect starts the connections of a source. Each dials when it has its first request.
-func (w *Windows) connect(ctx context.Context, workers *sync.WaitGroup, s *source) {
+func (w *Cache) connect(ctx context.Context, workers *sync.WaitGroup, s *source) {
 	kinds := [chunkConnections + 2]requestKind{forSession, forJoiners} // the rest is forChunks
 	failed := new(atomic.Bool)
 	for _, kind := range kinds {
@@ -217,7 +217,7 @@ func (w *Windows) connect(ctx context.Context, workers *sync.WaitGroup, s *sourc
 }
 
 // allocate waits for a block of size bytes, for a chunk with so many aborted transactions.
-func (w *Windows) allocate(ctx context.Context, size, aborted int) (*block, error) {
+func (w *Cache) allocate(ctx context.Context, size, aborted int) (*block, error) {
 	var c *claim
 	w.do(func(m *machine, _ time.Time) { c = m.claim(size, aborted*abortedSize) })
 	select {
@@ -229,7 +229,7 @@ func (w *Windows) allocate(ctx context.Context, size, aborted int) (*block, erro
 	}
 }
 
-func (w *Windows) runConverter(ctx context.Context) {
+func (w *Cache) runConverter(ctx context.Context) {
 	converter := new(messageset.Converter)
 	var out []byte
 	for ctx.Err() == nil {
@@ -264,7 +264,7 @@ func (w *Windows) runConverter(ctx context.Context) {
 // A Region is records in the buffer, which stay valid until Release. It implements
 // partition.Region and wire.Memory.
 type Region struct {
-	owner    *Windows
+	owner    *Cache
 	chunk    *chunk
 	bytes    []byte
 	next     int64

@@ -38,7 +38,7 @@ type Query struct {
 
 // A Holder is the response that regions are read for. It is asked for them when memory is short.
 type Holder interface {
-	// Hurry asks for the response to be sent now. It must be quick, and must not use Windows.
+	// Hurry asks for the response to be sent now. It must be quick, and must not use the Cache.
 	Hurry()
 	// Drop ends the connection of a client that does not take the response.
 	Drop()
@@ -75,7 +75,7 @@ type Result struct {
 
 // A Waiter is a reader's place in line for one partition. Each Read replaces the wait before it.
 type Waiter struct {
-	// Wake is called once when another Read is due. It must be quick, and must not use Windows.
+	// Wake is called once when another Read is due. It must be quick, and must not use the Cache.
 	Wake func()
 
 	in      *waiters

@@ -57,7 +57,7 @@ func (m member) describe() string {
 }
 
 // readGroup reads a group's registrations, owner keys and orders. It leaves out the topics.
-func (s Steerer) readGroup(ctx context.Context, name string) (*group, error) {
+func (s Operator) readGroup(ctx context.Context, name string) (*group, error) {
 	g := &group{name: name, paths: s.Root.Group(name)}
 	first, err := s.Store.Range(ctx, registry.RangeRequest{Key: g.paths.Prefix(), Prefix: true, KeysOnly: true, Limit: 1})
 	if err != nil {
@@ -82,7 +82,7 @@ func prefixesOf(paths registry.GroupPaths) []string {
 }
 
 // eachGroup calls f for each group, with the topics added. One request reads many groups.
-func (s Steerer) eachGroup(ctx context.Context, t topics, f func(*group)) error {
+func (s Operator) eachGroup(ctx context.Context, t topics, f func(*group)) error {
 	names, err := s.listGroups(ctx)
 	if err != nil {
 		return err
@@ -169,7 +169,7 @@ type topics struct {
 	records map[string]registry.TopicRecord
 }
 
-func (s Steerer) readTopics(ctx context.Context) (topics, error) {
+func (s Operator) readTopics(ctx context.Context) (topics, error) {
 	kvs, _, err := registry.List(ctx, s.Store, s.Root.Topics(), 0)
 	if err != nil {
 		return topics{}, fmt.Errorf("list the topics: %w", err)
@@ -190,7 +190,7 @@ func (t topics) only(key, topic string) topics {
 }
 
 // listGroups returns the names of all groups that have keys. It reads one key of each.
-func (s Steerer) listGroups(ctx context.Context) (names []string, err error) {
+func (s Operator) listGroups(ctx context.Context) (names []string, err error) {
 	req := registry.RangeRequest{Key: s.Root.Groups(), Prefix: true, KeysOnly: true, Limit: 1}
 	for {
 		res, err := s.Store.Range(ctx, req)

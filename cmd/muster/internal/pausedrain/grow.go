@@ -30,7 +30,7 @@ const finishLimit = time.Minute
 // Grow gives a topic without a log total partitions, at a moment when none of its partitions has an
 // owner. It pauses the groups that work on the topic, and resumes them whether or not the topic has
 // grown. Other pauses stay. If the process dies in between, the same call finishes the work.
-func (s Steerer) Grow(ctx context.Context, topic string, total int32) (Growth, error) {
+func (s Operator) Grow(ctx context.Context, topic string, total int32) (Growth, error) {
 	s.Order.Reason = placement.GrowthReason
 	all, err := s.readTopics(ctx)
 	if err != nil {
@@ -68,7 +68,7 @@ func (s Steerer) Grow(ctx context.Context, topic string, total int32) (Growth, e
 
 // pauseWorkers returns once one look at all groups has found each group of the topic paused, and
 // without an owner. Groups may start, and an operator may resume one, while others release.
-func (s Steerer) pauseWorkers(ctx context.Context, topic string, t topics) error {
+func (s Operator) pauseWorkers(ctx context.Context, topic string, t topics) error {
 	scopes := []placement.Scope{{Topic: topic}}
 	for began := time.Now(); ; {
 		var busy []string
@@ -105,7 +105,7 @@ func (s Steerer) pauseWorkers(ctx context.Context, topic string, t topics) error
 }
 
 // resumeWorkers ends the pauses for the growth of the topic, and returns their groups.
-func (s Steerer) resumeWorkers(ctx context.Context, topic string, t topics) (resumed []string, err error) {
+func (s Operator) resumeWorkers(ctx context.Context, topic string, t topics) (resumed []string, err error) {
 	var paused []string
 	err = s.eachGroup(ctx, t, func(g *group) {
 		if slices.ContainsFunc(g.record.Pauses, func(p placement.Pause) bool { return p.IsForGrowthOf(topic) }) {

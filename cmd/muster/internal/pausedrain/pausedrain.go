@@ -23,8 +23,8 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// A Steerer gives orders in the name of one operator.
-type Steerer struct {
+// An Operator gives orders in the name of one person.
+type Operator struct {
 	Store registry.Store
 	Root  registry.Root
 	Order placement.Order
@@ -53,7 +53,7 @@ type Result struct {
 }
 
 // Pause pauses the scopes, or with none the whole group. It waits until their owners have released them.
-func (s Steerer) Pause(ctx context.Context, name string, scopes []placement.Scope) (Result, error) {
+func (s Operator) Pause(ctx context.Context, name string, scopes []placement.Scope) (Result, error) {
 	r, _, err := s.give(ctx, name, nil, func(g *group) (change, error) {
 		if err := s.refuseForeign(ctx, g); err != nil {
 			return change{}, err
@@ -67,14 +67,14 @@ func (s Steerer) Pause(ctx context.Context, name string, scopes []placement.Scop
 }
 
 // Resume ends the pauses of the scopes, or with none all pauses. It does not wait for the new owners.
-func (s Steerer) Resume(ctx context.Context, name string, scopes []placement.Scope) (Result, error) {
+func (s Operator) Resume(ctx context.Context, name string, scopes []placement.Scope) (Result, error) {
 	r, _, err := s.give(ctx, name, nil, func(g *group) (change, error) { return g.resume(scopes) })
 	return r, r.fail("resume", err)
 }
 
 // Drain drains d's member or host in the named groups, and waits until those members own nothing.
 // Without names it takes every group but Kafka's. A group that refuses does not stop the others.
-func (s Steerer) Drain(ctx context.Context, names []string, d placement.Drain, undo bool) ([]Result, error) {
+func (s Operator) Drain(ctx context.Context, names []string, d placement.Drain, undo bool) ([]Result, error) {
 	all := len(names) == 0
 	t, err := s.readTopics(ctx)
 	if err == nil && all {
@@ -123,7 +123,7 @@ func (s Steerer) Drain(ctx context.Context, names []string, d placement.Drain, u
 }
 
 // endLateReservations ends the reservations of members that have stopped just as they were drained.
-func (s Steerer) endLateReservations(ctx context.Context, g *group, d placement.Drain, r *Result) error {
+func (s Operator) endLateReservations(ctx context.Context, g *group, d placement.Drain, r *Result) error {
 	for _, m := range g.members {
 		if !m.isReserved() || !isSubject(d, m) {
 			continue
@@ -150,7 +150,7 @@ var (
 )
 
 // refuseForeign refuses a group whose members are not in the registry.
-func (s Steerer) refuseForeign(ctx context.Context, g *group) error {
+func (s Operator) refuseForeign(ctx context.Context, g *group) error {
 	if g.isKafka {
 		return errKafkaGroup
 	}
@@ -170,7 +170,7 @@ const (
 // give reads the group, decides, and writes the change. It starts over if the group has changed
 // meanwhile. It returns the group as it was before the write. known is nil unless the caller has
 // read the topics.
-func (s Steerer) give(ctx context.Context, name string, known *topics, decide func(*group) (change, error)) (Result, *group, error) {
+func (s Operator) give(ctx context.Context, name string, known *topics, decide func(*group) (change, error)) (Result, *group, error) {
 	r := Result{Group: name, Members: []string{}, Reservations: []string{}, Pending: []string{}}
 	if known == nil {
 		t, err := s.readTopics(ctx)
@@ -208,7 +208,7 @@ func (s Steerer) give(ctx context.Context, name string, known *topics, decide fu
 const maxEndedAtOnce = 50
 
 // write stores a change, and reports false if the group has changed since it was read.
-func (s Steerer) write(ctx context.Context, g *group, c change, r *Result) (stored bool, err error) {
+func (s Operator) write(ctx context.Context, g *group, c change, r *Result) (stored bool, err error) {
 	t := registry.Txn{If: []registry.Cond{registry.ModifiedAt(g.paths.Paused(), g.recordAt), registry.UnmodifiedSince(g.paths.IDs(), g.revision)}}
 	if !g.isKafka {
 		t.If = append(t.If, registry.Absent(g.paths.Protocol()))
@@ -257,7 +257,7 @@ func sameOrders(a, b placement.Record) bool {
 }
 
 // await reads the group until pending returns nothing, or until s.Wait has passed since began.
-func (s Steerer) await(ctx context.Context, began time.Time, r *Result, pending func(*group) ([]string, error)) error {
+func (s Operator) await(ctx context.Context, began time.Time, r *Result, pending func(*group) ([]string, error)) error {
 	for backoff := (pause.Backoff{Min: minReadDelay, Max: maxReadDelay}); ; {
 		// The clock is read first, so that the last look at the group comes after the limit.
 		over := time.Since(began) >= s.Wait

@@ -17,12 +17,12 @@ import (
 // scene is a registry with the topics t and u, whose groups a test sets up key by key.
 type scene struct {
 	*testing.T
-	Steerer
+	Operator
 }
 
 func inScene(t *testing.T, test func(s scene)) {
 	bubble.Test(t, func(t *testing.T) {
-		s := scene{t, Steerer{Store: memory.New(), Order: placement.Order{By: "me", Time: time.Now().UnixMilli()}}}
+		s := scene{t, Operator{Store: memory.New(), Order: placement.Order{By: "me", Time: time.Now().UnixMilli()}}}
 		for _, topic := range []string{"t", "u"} {
 			s.put(s.Root.Topic(topic), `{"version":1,"partitions":{"0":[1],"1":[1]},"topic_id":"first"}`, 0)
 		}

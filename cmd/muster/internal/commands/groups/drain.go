@@ -60,7 +60,7 @@ func drainMembers(ctx context.Context, c *cli.Command) error {
 		return err
 	}
 	undo := c.Bool("undo")
-	return withSteerer(ctx, c, func(ctx context.Context, cl *connect.Client, s pausedrain.Steerer) error {
+	return withOperator(ctx, c, func(ctx context.Context, cl *connect.Client, s pausedrain.Operator) error {
 		if undo && len(names) == 1 {
 			noticeDropped(ctx, c, cl, names[0])
 		}

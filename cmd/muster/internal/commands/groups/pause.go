@@ -48,8 +48,8 @@ func orderWaitFlag() cli.Flag {
 	return &cli.DurationFlag{Name: "wait", Value: time.Minute, Usage: "how long to wait until the members have released the partitions; the exit status is 1 if they have not, and 0 does not wait"}
 }
 
-// withSteerer checks the flags that all orders share, and connects.
-func withSteerer(ctx context.Context, c *cli.Command, f func(context.Context, *connect.Client, pausedrain.Steerer) error) error {
+// withOperator checks the flags that all orders share, and connects.
+func withOperator(ctx context.Context, c *cli.Command, f func(context.Context, *connect.Client, pausedrain.Operator) error) error {
 	reason, wait := c.String("reason"), c.Duration("wait")
 	if len(reason) > maxReason || !utf8.ValidString(reason) {
 		return cmdline.WrongUse("--reason has %d bytes: want up to %d bytes of UTF-8", len(reason), maxReason)
@@ -67,7 +67,7 @@ func withSteerer(ctx context.Context, c *cli.Command, f func(context.Context, *c
 			return err
 		}
 		order := placement.Order{By: connect.Operator(), Reason: reason, Time: time.Now().UnixMilli()}
-		return f(ctx, cl, pausedrain.Steerer{Store: cl.Store, Root: cl.Root, Order: order, Wait: wait})
+		return f(ctx, cl, pausedrain.Operator{Store: cl.Store, Root: cl.Root, Order: order, Wait: wait})
 	})
 }
 
@@ -87,7 +87,7 @@ func pauseGroup(ctx context.Context, c *cli.Command) error {
 	if err != nil {
 		return err
 	}
-	return withSteerer(ctx, c, func(ctx context.Context, _ *connect.Client, s pausedrain.Steerer) error {
+	return withOperator(ctx, c, func(ctx context.Context, _ *connect.Client, s pausedrain.Operator) error {
 		r, err := s.Pause(ctx, name, scopes)
 		return errors.Join(err, showOrder(c, r, func(w io.Writer) {
 			switch {
@@ -107,7 +107,7 @@ func resumeGroup(ctx context.Context, c *cli.Command) error {
 	if err != nil {
 		return err
 	}
-	return withSteerer(ctx, c, func(ctx context.Context, cl *connect.Client, s pausedrain.Steerer) error {
+	return withOperator(ctx, c, func(ctx context.Context, cl *connect.Client, s pausedrain.Operator) error {
 		noticeDropped(ctx, c, cl, name)
 		r, err := s.Resume(ctx, name, scopes)
 		return errors.Join(err, showOrder(c, r, func(w io.Writer) {

@@ -139,7 +139,7 @@ func addPartitionsInPause(ctx context.Context, c *cli.Command, cl *connect.Clien
 		return err
 	}
 	order := placement.Order{By: connect.Operator(), Time: time.Now().UnixMilli()}
-	growth, err := pausedrain.Steerer{Store: cl.Store, Root: cl.Root, Order: order, Wait: releaseWait}.Grow(ctx, out.Topic, total)
+	growth, err := pausedrain.Operator{Store: cl.Store, Root: cl.Root, Order: order, Wait: releaseWait}.Grow(ctx, out.Topic, total)
 	if n := len(growth.Resumed); n > 0 {
 		output.Notice(c, "paused and resumed topic %s in %s: %s", out.Topic, safetext.Count(n, "group"), safetext.List(growth.Resumed, 5))
 	}
