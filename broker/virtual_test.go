@@ -25,6 +25,7 @@ import (
 // uses store as its registry, and serves the connections of ln.
 func startVirtual(cfg Config, store registry.Store, ln *pipeListener) (*Daemon, error) {
 	cfg.Listen, cfg.Advertise = ln.Addr().String(), ln.Addr().String()
+	cfg.BackupInterval = 0 // Backups have their own connection to a real etcd.
 	_, advertise, err := cfg.check()
 	if err != nil {
 		return nil, err

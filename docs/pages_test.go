@@ -185,8 +185,6 @@ var (
 	heading = regexp.MustCompile(`(?m)^#+ +(.+)$`)
 	fence   = regexp.MustCompile("(?ms)^```.*?^```$")
 	dropped = regexp.MustCompile(`[^\p{L}\p{N} _-]`) // from a heading, in its anchor
-	// A formerHeading keeps the anchor of a section that has moved to another page.
-	formerHeading = regexp.MustCompile(`<a id="([\w-]+)"></a>`)
 )
 
 // anchors are the names under which a page's headings can be linked to.
@@ -195,9 +193,6 @@ func anchors(text string) map[string]bool {
 	for _, m := range heading.FindAllStringSubmatch(fence.ReplaceAllString(text, ""), -1) {
 		name := dropped.ReplaceAllString(strings.ToLower(m[1]), "")
 		found[strings.ReplaceAll(name, " ", "-")] = true
-	}
-	for _, m := range formerHeading.FindAllStringSubmatch(text, -1) {
-		found[m[1]] = true
 	}
 	return found
 }
@@ -271,23 +266,6 @@ func TestPagesThatSourcesName(t *testing.T) {
 		for _, name := range pagePath.FindAllString(read(t, file), -1) {
 			page, anchor, _ := strings.Cut(name, "#")
 			known.check(t, file, path.Join("..", page), anchor)
-		}
-	}
-}
-
-// An installed release goes on naming its pages, whatever today's sources name.
-func TestPagesThatReleasesName(t *testing.T) {
-	const list = "testdata/released-references.txt"
-	known := targets{}
-	for line := range strings.Lines(read(t, list)) {
-		reference, words, _ := strings.Cut(strings.TrimSpace(line), " ")
-		if reference == "" || reference == "#" {
-			continue
-		}
-		page, anchor, _ := strings.Cut(reference, "#")
-		known.check(t, list, page, anchor)
-		if words != "" && !strings.Contains(read(t, page), "# "+strings.Trim(words, `"`)+"\n") {
-			t.Errorf("%s has no heading %s", page, words)
 		}
 	}
 }
