@@ -38,9 +38,6 @@ func TestEncodeOverKeepsUnknownFields(t *testing.T) {
 func TestStoreSettingIsRefused(t *testing.T) {
 	st, ctx := memory.New(), t.Context()
 	var root registry.Root
-	register := func(id int32, format int) {
-		txn(t, st, registry.Put(root.Broker(id), fmt.Appendf(nil, `{"version":1,"host":"h","port":1,"format":%d}`, format), 0))
-	}
 	create := func(spec registry.TopicSpec) error {
 		_, dry := registry.ValidateTopic(ctx, st, root, spec, []int32{1})
 		_, err := registry.CreateTopic(ctx, st, root, spec, []int32{1})
@@ -59,8 +56,6 @@ func TestStoreSettingIsRefused(t *testing.T) {
 			t.Errorf("got %v, want %q", err, refusal)
 		}
 	}
-	register(1, 2)
-	register(2, 0)
 	orders := offsetsSpec(1, registry.StoreDisk)
 	orders.Name = "orders"
 	want(create(orders), "only __consumer_offsets")
@@ -70,15 +65,8 @@ func TestStoreSettingIsRefused(t *testing.T) {
 	want(registry.ValidateTopicDefaults(map[string]string{registry.SettingStore: registry.StoreDisk}), "no default")
 
 	want(create(offsetsSpec(1, "tape")), "tape")
-	want(create(offsetsSpec(1, registry.StoreEtcd)), "[2] are too old")
 	want(create(offsetsSpec(1, registry.StoreDisk)), "")
-	want(alter(offsetsTopic, registry.SettingStore, registry.StoreEtcd), "[2] are too old")
-	want(alter(offsetsTopic, registry.SettingStore, " etcd "), "[2] are too old")
-	register(2, 2)
 	want(alter(offsetsTopic, registry.SettingStore, registry.StoreEtcd), "")
-
-	// An old daemon that comes later blocks neither other settings nor the way back.
-	register(3, 0)
 	want(alter(offsetsTopic, "segment.ms", "1000"), "")
 	want(alter(offsetsTopic, registry.SettingStore, registry.StoreDisk), "")
 }

@@ -85,7 +85,7 @@ func placed(name string, brokers ...int32) kmsg.CreateTopicsRequestTopic {
 func TestCreateTopicsByRequest(t *testing.T) {
 	t.Parallel()
 	cfg := config(t)
-	cfg.OffsetsTopicPartitions = 0 // the default
+	cfg.OffsetsTopicPartitions = broker.DefaultConfig().OffsetsTopicPartitions
 	d := daemontest.Start(t, cfg)
 	a, st := requests(t, d), openStore(t, d)
 	must(t, createTopic(t, st, registry.TopicSpec{Name: "shards", Partitions: 1, NoLog: true}))

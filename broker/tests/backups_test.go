@@ -66,7 +66,7 @@ func TestRecoversFromItsOwnBackup(t *testing.T) {
 
 func TestBackupsNeedAnIntervalAndAnEmbeddedEtcd(t *testing.T) {
 	t.Parallel()
-	zero := daemontest.Start(t, withHTTP(t))
+	zero := daemontest.Start(t, withHTTP(t, func(c *broker.Config) { c.BackupInterval = 0 }))
 	external := daemontest.Start(t, withHTTP(t, func(c *broker.Config) {
 		c.ID, c.Etcd.Endpoints, c.BackupInterval = 2, zero.EtcdEndpoints(), time.Second
 	}))

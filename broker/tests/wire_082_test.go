@@ -184,7 +184,7 @@ func recordedCluster(t *testing.T) *recorded {
 		cfg := config(t)
 		cfg.ExplicitRoot = true
 		cfg.ID, cfg.Etcd.Endpoints, cfg.NumPartitions = id+1, outer.EtcdEndpoints(), 1
-		cfg.OffsetsTopicPartitions = 0 // the default, as in the recording
+		cfg.OffsetsTopicPartitions = broker.DefaultConfig().OffsetsTopicPartitions // as in the recording
 		c.d[id+1] = daemontest.Start(t, cfg)
 	}
 	cfg := config(t)

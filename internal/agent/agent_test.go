@@ -81,7 +81,7 @@ func TestEachReasonIsLoggedOnceAMinute(t *testing.T) {
 			a.Fail(errNoAgents)
 			time.Sleep(time.Second)
 		}
-		if ports, old := strings.Count(log.String(), "port"), strings.Count(log.String(), "upgrade it"); ports != 2 || old != 2 {
+		if ports, old := strings.Count(log.String(), "port"), strings.Count(log.String(), errNoAgents.Error()); ports != 2 || old != 2 {
 			t.Error(log.String())
 		}
 	})

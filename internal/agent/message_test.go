@@ -9,15 +9,14 @@ import (
 	"github.com/muster-io/muster/internal/agent/deathwatch"
 )
 
-// released is how release 0.8 refuses a claim without a proof.
-const released = `"refused":{"0":"no such registration under that lease with that secret"}`
+const lacksProofText = `"refused":{"0":"no such registration under that lease with that secret"}`
 
 func TestRefusalGoesByItsCode(t *testing.T) {
 	for text, lacksProof := range map[string]bool{
-		released: true,
-		`"refused":{"0":"other words"},"codes":{"0":"proof"}`: true,
-		`"refused":{"0":"other words"}`:                       false,
-		released + `,"codes":{"0":"of a later release"}`:      false,
+		lacksProofText: false,
+		`"refused":{"0":"other words"},"codes":{"0":"proof"}`:  true,
+		`"refused":{"0":"other words"}`:                        false,
+		lacksProofText + `,"codes":{"0":"of a later release"}`: false,
 	} {
 		var res response
 		if err := json.Unmarshal([]byte("{"+text+"}"), &res); err != nil {
@@ -34,10 +33,10 @@ func TestRefusalGoesByItsCode(t *testing.T) {
 	}
 }
 
-func TestRefusalKeepsTheReleasedTextBesideItsCode(t *testing.T) {
+func TestRefusalHasItsTextBesideItsCode(t *testing.T) {
 	var res response
 	res.refuse(0, fmt.Errorf("other words: %w", deathwatch.ErrProof))
-	if text, err := json.Marshal(res); string(text) != "{"+released+`,"codes":{"0":"proof"}}` {
+	if text, err := json.Marshal(res); string(text) != `{"refused":{"0":"other words: no such registration under that lease with that secret"},"codes":{"0":"proof"}}` {
 		t.Errorf("the response is %s: %v", text, err)
 	}
 }

@@ -113,7 +113,7 @@ func startProcesses(t *testing.T, options []memberOptions) *cluster {
 
 func (p *process) start() {
 	p.t.Helper()
-	options, err := json.Marshal(memberOptions{p.o, p.external})
+	options, err := json.Marshal(memberOptions{ServerOptions: p.o, External: p.external})
 	if err != nil {
 		p.t.Fatal(err)
 	}

@@ -22,6 +22,8 @@ var kindsOfEtcd = map[string]bool{"embedded": false, "external": true}
 type memberOptions struct {
 	ServerOptions
 	External bool // it is a plain etcd, without any of Muster's hooks
+	// These hide the functions of ServerOptions, which JSON cannot carry to the process.
+	CheckCluster, WaitsToJoin struct{}
 }
 
 // A testMember is a member of either kind, with the means to inject faults.

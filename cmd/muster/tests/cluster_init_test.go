@@ -167,7 +167,7 @@ func TestProfileOverridesTheEnvironment(t *testing.T) {
 	t.Setenv("MUSTER_ETCD_ENDPOINTS", "http://127.0.0.1:1")
 	t.Setenv("MUSTER_REGISTRY_ROOT", "/other")
 	mustCall(t, 0, "--profile prod registry get /cluster/id")
-	mustCall(t, 1, "--profile prod users describe nobody", "muster users list --profile prod\n")
+	mustCall(t, 1, "--profile prod users describe nobody", "muster users list ("+flagsNote+" --profile prod)\n")
 	mustCall(t, 1, "--profile prod registry get /cluster/id --registry-root /typo", "no cluster at --registry-root /typo")
 	mustCall(t, 2, "--profile empty status", "has no line etcd-endpoints")
 	t.Setenv("MUSTER_PROFILE", "prd")

@@ -83,7 +83,7 @@ func TestMixedGroupIsOneGroup(t *testing.T) {
 	s.expect("registry doctor", 0, "healthy: .* 1 finding")
 	host, err := os.Hostname()
 	s.must(err)
-	s.expectKafkaView(k, "web /127.0.0.1 [{items 0}]", "shop /"+host+" [{items 1}]", "kgo /127.0.0.1 [{items 2}]", "shop /127.0.0.1 [{items 3}]")
+	s.expectKafkaView(k, "web /127.0.0.1 [items/0]", "shop /"+host+" [items/1]", "kgo /127.0.0.1 [items/2]", "shop /127.0.0.1 [items/3]")
 
 	zk.Must(zktest.CloseSession())
 	s.until("verify misses a's heartbeat", func() bool {

@@ -252,7 +252,11 @@ func awaitCall(t *testing.T, line, text string) {
 	})
 }
 
+// flagsNote precedes the flags that a suggested command lacks.
+const flagsNote = "to reach this cluster, a command needs"
+
 // atDefaultEndpoint returns output as a reader of the manual sees it, whose etcd has the default address.
 func atDefaultEndpoint(output string) string {
-	return regexp.MustCompile(` --etcd-endpoints http://127\.0\.0\.1:\d+`).ReplaceAllString(output, "")
+	output = regexp.MustCompile(` --etcd-endpoints http://127\.0\.0\.1:\d+`).ReplaceAllString(output, "")
+	return strings.NewReplacer("\n("+flagsNote+")\n", "\n", " ("+flagsNote+")", "").Replace(output)
 }

@@ -14,25 +14,24 @@ import (
 )
 
 // plantBrokers registers brokers 1, 2, … with those formats below a root that no daemon serves.
-func plantBrokers(t *testing.T, root registry.Root, formats ...int) {
-	for i, format := range formats {
-		plant(t, live.store, root.Broker(int32(i+1)), fmt.Sprintf(`{"version":1,"host":"127.0.0.1","port":1,"format":%d}`, format), 0)
+func plantBrokers(t *testing.T, root registry.Root, count int32) {
+	for i := range count {
+		plant(t, live.store, root.Broker(i+1), `{"version":1,"host":"127.0.0.1","port":1,"format":5}`, 0)
 	}
 }
 
 func TestNewOffsetsTopicChoosesItsStore(t *testing.T) {
 	for i, c := range []struct {
-		formats     []int
+		brokers     int32
 		flags, want string
 	}{
-		{[]int{2, 2}, "", "etcd"},
-		{[]int{2, 2}, "--config muster.store=disk", "disk"},
-		{[]int{2, 0}, "", "disk"},
-		{[]int{2}, "", "disk"},
-		{[]int{2}, "--config muster.store=etcd", "etcd"},
+		{2, "", "etcd"},
+		{2, "--config muster.store=disk", "disk"},
+		{1, "", "disk"},
+		{1, "--config muster.store=etcd", "etcd"},
 	} {
 		root := fmt.Sprint("/new-store-", i)
-		plantBrokers(t, registry.Root(root), c.formats...)
+		plantBrokers(t, registry.Root(root), c.brokers)
 		status, _, stderr := ask(t, "", strings.Fields("topics create __consumer_offsets --registry-root "+root+" "+c.flags)...)
 		if status != 0 {
 			t.Fatalf("%+v: %s", c, stderr)
@@ -46,7 +45,7 @@ func TestNewOffsetsTopicChoosesItsStore(t *testing.T) {
 
 func TestOperatorFollowsAMove(t *testing.T) {
 	st, root := live.store, registry.Root("/moving")
-	plantBrokers(t, root, 2)
+	plantBrokers(t, root, 1)
 	plant(t, st, root.Topic(registry.OffsetsTopic), `{"version":1,"topic_id":"x","partitions":{"0":[7],"1":[7],"2":[1]}}`, 0)
 	want := func(args, text string) {
 		t.Helper()
@@ -61,11 +60,11 @@ func TestOperatorFollowsAMove(t *testing.T) {
 	}
 	want("describe", "daemon 7 is down PARTITION BROKER LEADER EPOCH REPLICAS ISR OFFLINE LOG-START LOG-END 0 7 7 0 7 7 7 - - 1 7 7 0 7 7 7 - - 2 1 1 0 1 1 - - -")
 	want("alter --config muster.store=disk", "no partition has to move")
-	want("alter --config muster.store=etcd", "move 3 partitions to etcd, one at a time; follow that with: muster topics describe __consumer_offsets --registry-root /moving")
+	want("alter --config muster.store=etcd", "move 3 partitions to etcd, one at a time; follow that with: muster topics describe __consumer_offsets (to reach this cluster, a command needs --registry-root /moving)")
 	plant(t, st, root.PartitionState(registry.OffsetsTopic, 0), `{"version":1,"leader":1,"leader_epoch":4,"isr":[1],"store":"etcd"}`, 0)
 	plant(t, st, root.PartitionState(registry.OffsetsTopic, 1), `{"version":1,"leader":-1,"leader_epoch":5,"isr":[7],"store":"etcd"}`, 0)
 	want("describe", "muster.store=etcd 2 partitions in etcd, 1 on disk PARTITION BROKER LEADER EPOCH REPLICAS ISR OFFLINE STORE LOG-START LOG-END 0 7 1 4 1 1 - etcd - - 1 7 -1 5 - - - etcd - - 2 1 1 0 1 1 - disk - -")
-	want("alter --config muster.store=disk", "move 2 partitions to disk, one at a time; follow that with: muster topics describe __consumer_offsets --registry-root /moving")
+	want("alter --config muster.store=disk", "move 2 partitions to disk, one at a time; follow that with: muster topics describe __consumer_offsets (to reach this cluster, a command needs --registry-root /moving)")
 	want("alter --delete-config muster.store", "partitions stay where they are: 2 in etcd, 1 on disk")
 }
 

@@ -44,7 +44,7 @@ func TestCommandsRefuseAnotherCluster(t *testing.T) {
 	}
 	at(t, server, 0, "orders,0,2\n", "offsets import - --group shop --store registry")
 	for command, suggested := range map[string]string{
-		"offsets reset shop --to-offset 3 --execute": "muster offsets undo shop",
+		"offsets reset shop --to-offset 3 --execute": "muster offsets undo shop\n(" + flagsNote,
 		"offsets migrate status shop":                "muster offsets migrate shop",
 		"offsets migrate status shop -o json":        "muster offsets migrate shop",
 	} {
@@ -52,7 +52,7 @@ func TestCommandsRefuseAnotherCluster(t *testing.T) {
 			t.Errorf("%s does not suggest %q with its cluster:\n%s", command, suggested, out)
 		}
 	}
-	if out := at(t, server, 1, "", "brokers describe 9"); !strings.Contains(out, "muster brokers list --etcd-endpoints ") {
+	if out := at(t, server, 1, "", "brokers describe 9"); !strings.Contains(out, "muster brokers list ("+flagsNote+" --etcd-endpoints ") {
 		t.Errorf("an error suggests a command without its cluster: %s", out)
 	}
 
@@ -125,7 +125,11 @@ func TestAdviceLeavesOutWhatTheEnvironmentSays(t *testing.T) {
 		t.Setenv("MUSTER_ETCD_ENDPOINTS", c.endpoints)
 		t.Setenv("MUSTER_REGISTRY_ROOT", c.root)
 		_, _, stderr := call(t, strings.Fields("cutover ignore --undo unknown"+c.given)...)
-		if want := "see: muster cutover ignore" + c.want + "\n"; !strings.HasSuffix(stderr, want) {
+		want := "see: muster cutover ignore\n"
+		if c.want != "" {
+			want = "see: muster cutover ignore (" + flagsNote + c.want + ")\n"
+		}
+		if !strings.HasSuffix(stderr, want) {
 			t.Errorf("%+v: got %q, want the end %q", c, stderr, want)
 		}
 	}

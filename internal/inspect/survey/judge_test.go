@@ -761,7 +761,7 @@ func TestEachTableAnswersAndEachObstacleHasACase(t *testing.T) {
 }
 
 func TestGroupNamesStayTextInCommands(t *testing.T) {
-	got := subject{standing: standing{name: "-{verify} x"}}.fill("run {take}, then {release}")
+	got := subject{standing: standing{name: "-{verify} x", facts: &facts{}}}.fill("run {take}, then {release}")
 	if want := "run muster cutover take -- '-{verify} x', then muster offsets release -- '-{verify} x'"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}

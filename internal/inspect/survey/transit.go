@@ -288,7 +288,7 @@ func IgnoreCommand(group string) string {
 // AcceptCommand returns the command with which an operator accepts that the move m may have skipped records.
 // alone means that the group has no other such move to accept, so the command need not name the move.
 func AcceptCommand(group string, m Move, alone bool) string {
-	s := standing{name: group}
+	s := standing{name: group, facts: &facts{}}
 	switch {
 	case m.Possible:
 		return s.acceptCommand(OutsideLog)

@@ -45,10 +45,10 @@ func TestSubscriptions(t *testing.T) {
 	}{
 		"our own":            {EncodeSubscription([]string{"a"}), "[a]; [a]; [a] true; []; 9; 0"},
 		"version 0":          {subscription(0), "[b a b]; [a b]; [a b] true; []; 15; 0"},
-		"version 1":          {subscription(1), "[b a b]; [a b]; [a b] true; [{b 0} {b 1}]; 15; 1"},
-		"future version":     {append(subscription(9), "more"...), "[b a b]; [a b]; [a b] true; [{b 0} {b 1}]; 15; 3"},
+		"version 1":          {subscription(1), "[b a b]; [a b]; [a b] true; [b/0 b/1]; 15; 1"},
+		"future version":     {append(subscription(9), "more"...), "[b a b]; [a b]; [a b] true; [b/0 b/1]; 15; 3"},
 		"negative version":   {subscription(-1), "[b a b]; malformed; [a b] true; []; 15; 0"},
-		"no rack":            {without(subscription(3), 6), "malformed; [a b]; [a b] true; [{b 0} {b 1}]; 15; 3"},
+		"no rack":            {without(subscription(3), 6), "malformed; [a b]; [a b] true; [b/0 b/1]; 15; 3"},
 		"short":              {append([]byte{0, 1}, subscription(0)[2:]...), "[b a b]; [a b]; [a b] true; []; 15; 1"},
 		"owned are cut off":  {without(subscription(1), 1), "malformed; [a b]; [a b] true; malformed; 15; 1"},
 		"no user data":       {without(subscription(0), 8), "malformed; [a b]; [a b] false; []; 15; 0"},
@@ -70,7 +70,7 @@ func TestSubscriptions(t *testing.T) {
 
 func TestAssignments(t *testing.T) {
 	// The results are those of ParseAssignment, Assigned, Partitions, CountAssigned and PartitionsEnd.
-	const all = "[{a 2} {b 0} {b 1}]"
+	const all = "[a/2 b/0 b/1]"
 	for name, c := range map[string]struct {
 		in   []byte
 		want string

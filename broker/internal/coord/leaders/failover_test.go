@@ -281,17 +281,6 @@ func TestIdleGroupsWriteNothing(t *testing.T) {
 	})
 }
 
-func TestOldDaemonGetsNoPartitions(t *testing.T) {
-	inEtcd(t, func(w *world) {
-		w.write(registry.Put(root.Broker(0), []byte(`{"version":1,"host":"old","port":1}`), 0),
-			registry.Put(root.PartitionState(offsetsTopic, 5), []byte(`{"leader":0,"leader_epoch":9,"isr":[0],"store":"etcd"}`), 0))
-		time.Sleep(time.Minute)
-		w.kill(1)
-		time.Sleep(50 * time.Millisecond)
-		w.wantCounts(map[int32]int{2: 3, 3: 3})
-	})
-}
-
 func TestStateIsChangedByHand(t *testing.T) {
 	key := root.PartitionState(offsetsTopic, 0)
 	for name, op := range map[string]registry.Op{

@@ -66,9 +66,9 @@ func LimitMemory(log *slog.Logger) {
 // cautiousGroupMemory is the default of --group-max-memory-bytes in a container of unknown size.
 const cautiousGroupMemory = 128 << 20
 
-// DefaultGroupMemory returns the value of broker.Config.GroupMaxMemoryBytes without the flag. That
-// is zero, for a share of the memory limit, unless the process is in a cgroup whose limit it cannot
-// read. A sandbox may hide the cgroup's files, as "ip netns exec" does.
+// DefaultGroupMemory returns what replaces the default of broker.Config.GroupMaxMemoryBytes if the process
+// is in a cgroup whose limit it cannot read, and otherwise zero. A sandbox may hide the cgroup's files, as
+// "ip netns exec" does.
 func DefaultGroupMemory(cgroupLimit memlimit.Provider, log *slog.Logger) int64 {
 	_, err := cgroupLimit()
 	known := err == nil || errors.Is(err, memlimit.ErrNoLimit) || errors.Is(err, memlimit.ErrNoCgroup) || errors.Is(err, memlimit.ErrCgroupsNotSupported)

@@ -2,6 +2,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -51,7 +52,7 @@ func server(ctx context.Context, c *cli.Command) error {
 	}
 	process.LimitMemory(cfg.Logger)
 	if !c.IsSet("group-max-memory-bytes") {
-		cfg.GroupMaxMemoryBytes = process.DefaultGroupMemory(memlimit.FromCgroup, cfg.Logger)
+		cfg.GroupMaxMemoryBytes = cmp.Or(process.DefaultGroupMemory(memlimit.FromCgroup, cfg.Logger), cfg.GroupMaxMemoryBytes)
 	}
 	stdout := logqueue.New(c.Writer) // under a supervisor it is a part of the log
 	var current currentDaemon
