@@ -137,7 +137,7 @@ func TestClassicHoldSuitsTheClient(t *testing.T) {
 }
 
 func TestZeroHoldsNoClassicMember(t *testing.T) {
-	withGroups(t, DefaultConfig(), func(t *testing.T, br scenario.Broker, _ *groupClient) {
+	withGroups(t, notHolding, func(t *testing.T, br scenario.Broker, _ *groupClient) {
 		a := newClassicClient(t, br, "a", javaClient, "range")
 		formGroup(a)
 		a.sendBeat()

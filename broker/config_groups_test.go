@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"runtime/debug"
 	"testing"
 )
@@ -15,7 +16,7 @@ func TestGroupMemoryFollowsTheMemoryLimit(t *testing.T) {
 		debug.SetMemoryLimit(tt.process)
 		cfg := configWith(func(c *Config) {
 			c.DataDir = "d"
-			c.GroupMaxMemoryBytes = tt.given
+			c.GroupMaxMemoryBytes = cmp.Or(tt.given, c.GroupMaxMemoryBytes)
 		})
 		if err := cfg.checkSettings(); err != nil || cfg.GroupMaxMemoryBytes != tt.want {
 			t.Errorf("%+v: got %d, %v", tt, cfg.GroupMaxMemoryBytes, err)

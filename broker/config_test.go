@@ -83,8 +83,8 @@ func TestGroupDefaultsAndRanges(t *testing.T) {
 func TestConsumerGroupDefaultsAndRanges(t *testing.T) {
 	const ms = time.Millisecond
 	for want, c := range map[string]Config{
-		"{2147483647 [uniform range] bidirectional 100ms 0s} {{45s 45s 1m0s} {5s 5s 15s} {1s 0s 15s}}": DefaultConfig(),
-		"{4 [uniform range] bidirectional 0s 0s} {{45s 1s 1m0s} {5s 100ms 15s} {0s 0s 15s}}": configWith(func(c *Config) {
+		"{2147483647 [uniform range] bidirectional 100ms 5s} {{45s 45s 1m0s} {5s 5s 15s} {1s 0s 15s}}": DefaultConfig(),
+		"{4 [uniform range] bidirectional 0s 5s} {{45s 1s 1m0s} {5s 100ms 15s} {0s 0s 15s}}": configWith(func(c *Config) {
 			c.GroupConsumerMaxSize = 4
 			c.GroupConsumerAssignmentInterval = 0
 			c.GroupConsumerMinSessionTimeout = time.Second
@@ -96,8 +96,8 @@ func TestConsumerGroupDefaultsAndRanges(t *testing.T) {
 			c.GroupConsumerHeartbeatHold = 4 * time.Second
 			c.GroupConsumerAssignors = []string{"org.apache.kafka.coordinator.group.assignor.RangeAssignor", "Uniform", "range"}
 		}),
-		"bidirectional 1ms 0s}": configWith(func(c *Config) { c.GroupConsumerAssignmentInterval = 5 * ms }),
-		"bidirectional 20ms 0s}": configWith(func(c *Config) {
+		"bidirectional 1ms 5s}": configWith(func(c *Config) { c.GroupConsumerAssignmentInterval = 5 * ms }),
+		"bidirectional 20ms 5s}": configWith(func(c *Config) {
 			c.GroupConsumerAssignmentInterval = 0
 			c.GroupConsumerRebalanceHeartbeatInterval = 20 * ms
 		}),

@@ -168,7 +168,7 @@ func (c *groupClient) refused(req *kmsg.ConsumerGroupHeartbeatRequest, want *ker
 }
 
 func TestIntervalIsShortWhileAGroupMoves(t *testing.T) {
-	withGroups(t, DefaultConfig(), func(t *testing.T, br scenario.Broker, _ *groupClient) {
+	withGroups(t, notHolding, func(t *testing.T, br scenario.Broker, _ *groupClient) {
 		a, b := newGroupClient(t, br, "a", "apache-kafka-java"), newGroupClient(t, br, "b", "librdkafka")
 		a.beat()
 		a.want(4, 5000)
@@ -192,7 +192,7 @@ func TestIntervalIsShortWhileAGroupMoves(t *testing.T) {
 }
 
 func TestHeartbeatsSpreadOutAfterARebalance(t *testing.T) {
-	withGroups(t, DefaultConfig(), func(t *testing.T, br scenario.Broker, _ *groupClient) {
+	withGroups(t, notHolding, func(t *testing.T, br scenario.Broker, _ *groupClient) {
 		var members []*groupClient
 		for i := range 20 {
 			members = append(members, newGroupClient(t, br, fmt.Sprint("member-", i), "test"))
@@ -217,7 +217,7 @@ func TestHeartbeatsSpreadOutAfterARebalance(t *testing.T) {
 }
 
 func TestLargeGroupWithDifferentSubscriptionsReachesItsTarget(t *testing.T) {
-	withGroups(t, DefaultConfig(), func(t *testing.T, br scenario.Broker, admin *groupClient) {
+	withGroups(t, notHolding, func(t *testing.T, br scenario.Broker, admin *groupClient) {
 		admin.createTopic("bills", 56)
 		var members []*groupClient
 		for i := range 60 {
@@ -241,7 +241,10 @@ func TestLargeGroupWithDifferentSubscriptionsReachesItsTarget(t *testing.T) {
 	})
 }
 
-var holding = configWith(func(c *Config) { c.GroupConsumerHeartbeatHold = 3 * time.Second })
+var (
+	holding    = configWith(func(c *Config) { c.GroupConsumerHeartbeatHold = 3 * time.Second })
+	notHolding = configWith(func(c *Config) { c.GroupConsumerHeartbeatHold = 0 })
+)
 
 func TestHeldHeartbeatsBringNewsAtOnce(t *testing.T) {
 	withGroups(t, holding, func(t *testing.T, br scenario.Broker, admin *groupClient) {
@@ -377,7 +380,7 @@ func TestNewTopicReachesARegexAtOnce(t *testing.T) {
 }
 
 func TestBadHeartbeatsNameTheCause(t *testing.T) {
-	withGroups(t, configWith(func(c *Config) { c.GroupConsumerMaxSize = 1 }), func(t *testing.T, br scenario.Broker, admin *groupClient) {
+	withGroups(t, configWith(func(c *Config) { c.GroupConsumerMaxSize, c.GroupConsumerHeartbeatHold = 1, 0 }), func(t *testing.T, br scenario.Broker, admin *groupClient) {
 		a, bad := newGroupClient(t, br, "a", "test"), newGroupClient(t, br, "b", "test")
 		a.beat()
 		type request = kmsg.ConsumerGroupHeartbeatRequest
@@ -416,6 +419,7 @@ func TestBadHeartbeatsNameTheCause(t *testing.T) {
 
 func TestConsumerGroupKeepsItsOffsetsFromWhenItEmptied(t *testing.T) {
 	cfg := configWith(func(c *Config) {
+		c.GroupConsumerHeartbeatHold = 0
 		c.OffsetsRetention = time.Minute
 		c.OffsetsRetentionCheck = time.Second
 	})

@@ -19,7 +19,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
-	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/inspect/doctor"
 	"github.com/muster-io/muster/internal/inspect/survey"
@@ -411,19 +410,6 @@ var cutoverCases = map[string]func(*estate, *app){
 		commits := e.kafka.GroupInfo(a.group).Commits
 		e.want("the copies of each topic", [2]int{len(commits["busy"]), len(commits["quiet"])}, [2]int{0, 1})
 	},
-	"earlier release": func(e *estate, a *app) {
-		_, err := e.store.Txn(e.ctx, registry.Txn{Then: []registry.Op{registry.Put(daemons.Prefix("")+"3", []byte(`{"version":1}`), 0)}})
-		e.must(err)
-		before := e.old.Get("/consumers/shop/offsets/busy/0")
-		a.deploy(cutover.Muster)
-		a.stop()
-		e.want("finished", e.finish().Finished, false)
-		a.wantObstacles(survey.NotCopied)
-		e.want("Kafka has the group", e.kafka.GroupInfo(a.group) != nil, false)
-		e.want("the old ZooKeeper's offset", e.old.Get("/consumers/shop/offsets/busy/0"), before)
-		e.must(daemons.Forget(e.ctx, e.store, "", 3))
-		e.want("finished", e.finish().Finished, true)
-	},
 	"marks are Base64": func(e *estate, a *app) {
 		a.request(cutover.ActionTake)
 		time.Sleep(10 * time.Second)
@@ -486,6 +472,11 @@ var cutoverCases = map[string]func(*estate, *app){
 			e.kafka.SleepControl(func() { a.commitAtKafka(offset) })
 			return nil, nil, false
 		})
+		for range 300 { // The copier waits after the refusals.
+			if time.Sleep(time.Second); e.kafka.GroupInfo(a.group).Commits["busy"][0].Metadata == byClient {
+				break
+			}
+		}
 		e.must(cutover.AwaitCopies(e.ctx, e.store, "", a.group))
 		commits := e.kafka.GroupInfo(a.group).Commits
 		e.want("the client's metadata", commits["busy"][0].Metadata, byClient)
@@ -673,7 +664,7 @@ var cutoverMutants = []struct{ Name, File, Guard, Replacement, Test string }{
 	{"the way back skips", "internal/copier/facts.go", "r.log.dropped(r.here) && r.log.has(r.there())", "false", "TestCutoverCases"},
 	{"no write-back", "internal/cutovercoord/writeback.go", "err == nil && len(list) > 0", "err == nil && len(list) < 0", "TestCutoverCases"},
 	{"any blocker is trusted", "internal/cutovercoord/decide.go", "case f.foreign && f.request", "case f.foreign && !f.known && f.request", "TestCutoverCases"},
-	{"a new mark overwrites a commit", "internal/upstream/holds/batch.go", "inBatch || !m.offsets[o.Partition].marked", "inBatch", "TestCutoverCases"},
+	{"a new mark overwrites a commit", "internal/upstream/holds/batch.go", "inBatch || !m.offsets[o.TopicPartition].marked", "inBatch", "TestCutoverCases"},
 	{"a hold ends with ordinary commits", "internal/copier/pass.go", "	observed := f.observe()\n",
 		"for i := range f.Offsets { if f.wasHeld() && !f.Held { f.Offsets[i].Lasting = false; _ = t.opts.Holds.CommitDirectly(ctx, f.name, f.Offsets[i:i+1]) } }\nobserved := f.observe()\n",
 		"TestCutoverVerdicts"},

@@ -104,7 +104,7 @@ func (f flock) disturb(t *testing.T, event int, random *rand.Rand) {
 func TestOnlyAMemberThatHangsUpAloneIsRemoved(t *testing.T) {
 	cfg := configWith(func(c *Config) {
 		c.GroupDisconnectGrace = disconnectGrace
-		c.GroupConsumerRebalanceHeartbeatInterval = 0
+		c.GroupConsumerRebalanceHeartbeatInterval, c.GroupConsumerHeartbeatHold = 0, 0
 	})
 	random := rand.New(rand.NewPCG(soak.Seed(t), 0))
 	for round := range soak.Rounds(3, 150) {

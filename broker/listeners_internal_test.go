@@ -22,7 +22,7 @@ func TestOpenPortIsWarnedOfOnce(t *testing.T) {
 		{&Daemon{listener: open}, "Kafka port is open"},
 		{&Daemon{listener: open, cfg: configWith(func(c *Config) { c.ACLs = "log" })}, "Kafka port is open"},
 		{&Daemon{listener: open, cfg: configWith(func(c *Config) { c.ACLs = "enforce" })}, ""},
-		{&Daemon{listener: open, cfg: configWith(func(c *Config) { c.ListenAllow = make([]netip.Prefix, 1) })}, ""},
+		{&Daemon{listener: open, cfg: configWith(func(c *Config) { c.Listen, c.ListenAllow = ":9092", make([]netip.Prefix, 1) })}, ""},
 		{&Daemon{listener: open, http: open, cfg: configWith(func(c *Config) { c.ACLs = "enforce" })}, "--http is open"},
 	} {
 		var log strings.Builder

@@ -54,6 +54,7 @@ func TestScenarios(t *testing.T) {
 					return
 				}
 				cfg := cfg
+				cfg.GroupConsumerHeartbeatHold = 0 // Kafka, from which they were recorded, holds no heartbeat.
 				if filepath.Base(path) == "topic-recreated.txt" {
 					cfg.FS = storage.OS{} // the daemon removes the logs of deleted topics only from a real disk
 				}

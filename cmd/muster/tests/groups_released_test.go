@@ -298,7 +298,7 @@ func (r *recording) execute(line string) (status int, stdout, stderr string) {
 	if err := cmd.Run(); cmd.ProcessState == nil {
 		r.Fatal(err)
 	}
-	return cmd.ProcessState.ExitCode(), out.String(), errOut.String()
+	return cmd.ProcessState.ExitCode(), atDefaultEndpoint(out.String()), atDefaultEndpoint(errOut.String())
 }
 
 func (r *recording) add(line, output string) {

@@ -258,5 +258,5 @@ const flagsNote = "to reach this cluster, a command needs"
 // atDefaultEndpoint returns output as a reader of the manual sees it, whose etcd has the default address.
 func atDefaultEndpoint(output string) string {
 	output = regexp.MustCompile(` --etcd-endpoints http://127\.0\.0\.1:\d+`).ReplaceAllString(output, "")
-	return strings.NewReplacer("\n("+flagsNote+")\n", "\n", " ("+flagsNote+")", "").Replace(output)
+	return regexp.MustCompile(`(?m)^\(`+flagsNote+`\)\n| \(`+flagsNote+`\)`).ReplaceAllString(output, "")
 }

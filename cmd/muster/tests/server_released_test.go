@@ -38,7 +38,12 @@ const changedSettings = `--broker-id=7 --auto-create-topics=false --num-partitio
 	--group-consumer-rebalance-heartbeat-interval-ms=8 --group-consumer-heartbeat-hold-ms=9`
 
 // changedDefaults has the defaults that differ from the release on purpose.
-var changedDefaults = strings.NewReplacer("flag --offsets-retention-minutes=10080\n", "", "offsets.retention.minutes=10080", "offsets.retention.minutes=2147483647")
+var changedDefaults = strings.NewReplacer("flag --offsets-retention-minutes=10080\n", "", "offsets.retention.minutes=10080", "offsets.retention.minutes=2147483647",
+	// The release has called the flag's default a change, and the other value the default.
+	"STATIC_BROKER_CONFIG read-only=true (auto.create.topics.enable=true STATIC_BROKER_CONFIG) (auto.create.topics.enable=false DEFAULT_CONFIG)",
+	"DEFAULT_CONFIG read-only=true (auto.create.topics.enable=true DEFAULT_CONFIG)",
+	"DEFAULT_CONFIG read-only=true (auto.create.topics.enable=false DEFAULT_CONFIG)",
+	"STATIC_BROKER_CONFIG read-only=true (auto.create.topics.enable=false STATIC_BROKER_CONFIG) (auto.create.topics.enable=true DEFAULT_CONFIG)")
 
 // The daemon has every flag, variable, default and DescribeConfigs entry of Muster 0.9.
 // It may have more, and may explain them in other words.
