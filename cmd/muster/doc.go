@@ -171,7 +171,8 @@
 //
 // The syntax is that of Java's properties, in UTF-8 or in UTF-16 with a byte-order mark. Unlike in
 // Java, a # after a space starts a comment, and text between quotes is taken as written.
-// A path that ends like "disk #2" is refused without quotes, because its end may be a comment.
+// A path such as "disk #2" is refused without quotes, because its end may be a comment. So is a line that
+// names an existing path as it is written, but would mean another one.
 //
 // A path, a name or "kafka-topics" with a backslash that Java would not have written there is taken
 // as written: C:\temp, CORP\nancy, orders\..*. Such a value also keeps a backslash at its end, unless

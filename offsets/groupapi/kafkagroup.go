@@ -159,10 +159,7 @@ func kafkaGroupOf(g kmsg.DescribeGroupsResponseGroup) Classic {
 		}
 		if readable && len(in.MemberAssignment) > 0 {
 			assigned, err := consumerproto.Partitions(in.MemberAssignment)
-			for _, p := range assigned {
-				m.Assigned = append(m.Assigned, p)
-			}
-			m.BadAssignment = err != nil
+			m.Assigned, m.BadAssignment = assigned, err != nil
 		}
 		if d, ok := client.ReadMemberDetails(&in.UnknownTags); ok {
 			m.Joined, m.Epoch, m.UsesClassic, m.Rack, m.Regex = d.Joined, d.Epoch, d.Classic, d.Rack, d.Regex

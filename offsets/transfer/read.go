@@ -79,7 +79,8 @@ func (p *parser) read(r io.Reader) error {
 	case isJSON:
 		if err := p.readJSON(in); err != nil {
 			p.bad = problems{}
-			p.otherJSON = !errors.Is(err, errPartial)
+			_, damaged := err.(damage)
+			p.otherJSON = !damaged && !errors.Is(err, errPartial)
 			p.bad.add("JSON", err)
 		}
 	default:

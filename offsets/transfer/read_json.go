@@ -162,8 +162,11 @@ func (f *jsonFile) check() error {
 	return nil
 }
 
+// damage is an error that does not suggest a file of another tool.
+type damage struct{ error }
+
 func unknownField(name string) error {
-	return fmt.Errorf("want the output of offsets export, show or lag: unknown field %.200q", name)
+	return fmt.Errorf("unknown field %.200q", name)
 }
 
 // jsonInput counts lines for errors, and keeps the decoder from holding a value of any length in memory.
@@ -194,13 +197,15 @@ func (in *jsonInput) explain(dec *jsontext.Decoder, err error) error {
 	meaning, isMeaning := errors.AsType[*json.SemanticError](err)
 	switch {
 	case errors.Is(err, io.ErrUnexpectedEOF):
-		return errors.New("it is cut off")
+		return damage{errors.New("it is cut off")}
 	case errors.Is(err, errLongValue):
 		return fmt.Errorf("line %d: %w", line(0), errLongValue)
 	case errors.Is(err, textfile.ErrEncoding):
-		return textfile.ErrEncoding
+		return damage{textfile.ErrEncoding}
+	case errors.Is(err, jsontext.ErrDuplicateName):
+		return damage{fmt.Errorf("line %d: duplicate field %.200q", line(syntax.ByteOffset), syntax.JSONPointer.LastToken())}
 	case isSyntax:
-		return fmt.Errorf("line %d: %w", line(syntax.ByteOffset), syntax.Err)
+		return damage{fmt.Errorf("line %d: %w; want JSON in UTF-8", line(syntax.ByteOffset), syntax.Err)}
 	case errors.Is(err, json.ErrUnknownName):
 		return unknownField(meaning.JSONPointer.LastToken())
 	case isMeaning && meaning.JSONKind != 0:
@@ -215,6 +220,9 @@ func (p *parser) addReportRow(index int, row jsonRow) {
 	e.Group, e.GroupBytes = "unknown", nil // The name may follow the rows, so only the second reading checks it.
 	if p.report != nil {
 		e.Group, e.GroupBytes = p.report.Group, p.report.GroupBytes
+	}
+	if e.Offset != "" {
+		p.bad.add(fmt.Sprintf("entry %d", index+1), errors.New(`a row of show or lag has no field "offset"; edit "in_registry" or "in_topic"`))
 	}
 	if row.InTopic != nil {
 		e.Store, e.Offset = registry.StorageTopic, *row.InTopic

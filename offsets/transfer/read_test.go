@@ -73,6 +73,8 @@ func TestDoubtfulFilesRefused(t *testing.T) {
 		{"/\x00c\x00", "UTF-16"},
 		{`{"version":1,"offsets":[{"group":"g","topic":"t","partition":0,"offset":null}]}`, "offset"},
 		{`{"version":1,"offsets":[{"group":7}]}`, `"group" cannot be a number`},
+		{`{"version":1,"version":1}`, `duplicate field "version"`},
+		{`{"group":"g","in_registry":1,"partitions":[{"topic":"t","in_registry":5,"offset":7}]}`, `no field "offset"`},
 		{`{"version":1,"group":"g","offsets":[{"topic":"t"}]}`, `unknown field "group"`},
 		{"{\"version\":1,\"offsets\":[{\"group\":\"g\xff\",\"topic\":\"t\"}]}", "UTF-8"},
 	} {

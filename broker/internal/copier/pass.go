@@ -357,11 +357,7 @@ func (t *term) write(ctx context.Context, group string, p plan) error {
 	ctx, cancel := context.WithTimeout(ctx, writeLimit)
 	defer cancel()
 	failure := t.commitOffsets(ctx, group, p.commits)
-	deletes := make([]registry.TopicPartition, len(p.deletes))
-	for i, partition := range p.deletes {
-		deletes[i] = partition
-	}
-	return cmp.Or(failure, t.tool.DeleteOffsets(ctx, group, deletes))
+	return cmp.Or(failure, t.tool.DeleteOffsets(ctx, group, p.deletes))
 }
 
 // commitOffsets commits offsets to Kafka through the daemon that coordinates the group. It goes on

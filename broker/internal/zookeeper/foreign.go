@@ -2,7 +2,6 @@ package zookeeper
 
 import (
 	"github.com/muster-io/muster/registry"
-	keylayout "github.com/muster-io/muster/registry"
 )
 
 // At the root "/", other programs may have keys too. The tree sets those aside, so no request finds them. It keeps
@@ -46,7 +45,7 @@ func (f foreignKeys) count(key string, change int) {
 }
 
 func (t *tree) isForeign(kv registry.KV) bool {
-	return keylayout.IsForeign(t.root, keylayout.ForeignCandidate{Key: kv.Key, Value: kv.Value, Created: kv.CreateRevision, Described: t.stats[kv.Key].revision})
+	return registry.IsForeign(t.root, registry.ForeignCandidate{Key: kv.Key, Value: kv.Value, Created: kv.CreateRevision, Described: t.stats[kv.Key].revision})
 }
 
 // setAside takes a change of a key, and returns what it means for the node of that name.

@@ -11,7 +11,6 @@ import (
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/registry"
-	keylayout "github.com/muster-io/muster/registry"
 )
 
 // A client is the user that its address makes it at the Kafka port. This file says what Muster's ACLs let that
@@ -79,7 +78,7 @@ func (g groupPath) memberRight() right {
 
 // otherRight is for a node outside Kafka's layout. A spout has no group, so its topic protects its offsets.
 func otherRight(op access.Operation, path string, value []byte) right {
-	if topic := keylayout.SpoutTopic(path, value); topic != "" {
+	if topic := registry.SpoutTopic(path, value); topic != "" {
 		return right{op: op, resource: access.Topic(topic)}
 	}
 	return onAnyResource(op)
@@ -186,7 +185,7 @@ const maxUnread = 1024
 func (c *conn) noteUnread(path string) {
 	t := c.replica.tree
 	g := t.inGroup(path)
-	isOffset := g.dir == "offsets" && g.isPartition() || keylayout.HasSpoutName(path)
+	isOffset := g.dir == "offsets" && g.isPartition() || registry.HasSpoutName(path)
 	if !isOffset || len(c.unread) == maxUnread {
 		return
 	}

@@ -24,7 +24,6 @@ func TestConfigFileAsPeopleWriteIt(t *testing.T) {
 		if err := os.Mkdir(used, 0o700); err != nil {
 			t.Fatal(err)
 		}
-		write(t, filepath.Join(used, "muster.json"), "{}")
 	}
 	for content, want := range map[string]string{
 		"broker-id=7 # node a":                   "{ID:7 ",
@@ -36,8 +35,10 @@ func TestConfigFileAsPeopleWriteIt(t *testing.T) {
 		"data-dir=" + odd:                      `"#2" may be a comment or the end of the path: put the path in quotes`,
 		"data-dir=a #2":                        "put the path in quotes",
 		"data-dir=a # 2":                       "DataDir:a Listen:",
-		"data-dir=a #the disk":                 "DataDir:a Listen:",
-		"data-dir=" + spaced:                   "the daemon's data is in",
+		"data-dir=a #mine":                     "DataDir:a Listen:",
+		"backup-dir=a #1 nightly":              "put the path in quotes",
+		"backup-dir=" + spaced:                 "exists, but the line does not mean it",
+		"data-dir=" + spaced:                   "exists, but the line does not mean it",
 		`data-dir="` + spaced + `"`:            "DataDir:" + spaced + " Listen:",
 		"auto.create.topics.enable=FALSE":      "AutoCreateTopics:false",
 		"advertised.listeners=PLAINTEXT://h:1": "Advertise:h:1 ",
@@ -84,7 +85,7 @@ func TestConfigFileAsPeopleWriteIt(t *testing.T) {
 		`data-dir=C:\temp\new`:           `DataDir:C:\temp\new Listen:`,
 		`data-dir=\\host\users`:          `DataDir:\\host\users Listen:`,
 		`data-dir="a\\b"`:                `DataDir:a\\b Listen:`,
-		"data-dir=" + slashed:            "the daemon's data is in",
+		"data-dir=" + slashed:            "exists, but the line does not mean it",
 		"data-dir=D:\\\nbroker-id=7":     `{ID:7 DataDir:D:\ Listen:`,
 		"broker-id=7 # D:\\\ndata-dir=a": "{ID:7 DataDir:a Listen:",
 		`kafka-topics=a\.\d+`:            `KafkaTopics:a\.\d+ `,

@@ -15,6 +15,7 @@ import (
 var (
 	quotedValue     = regexp.MustCompile(`^\s*(?:"([^"]*)"|'([^']*)')\s*(?:#.*)?$`)
 	trailingComment = regexp.MustCompile(`\s#.*`)
+	numbered        = regexp.MustCompile(`^\s#\d`)
 	pathFlag        = regexp.MustCompile(`(dir|file|cert|key|socket)$`)
 
 	// freeText matches the flags whose value may have a backslash of its own: paths, names and
@@ -32,8 +33,8 @@ func Value(raw, flag string) (string, error) {
 		return m[1] + m[2], nil
 	}
 	comment := trailingComment.FindString(raw)
-	if word := strings.Fields(comment); len(word) == 1 && word[0] != "#" && pathFlag.MatchString(flag) {
-		return "", fmt.Errorf("%.80q may be a comment or the end of the path: put the path in quotes, or a space after the # of a comment", word[0])
+	if numbered.MatchString(comment) && pathFlag.MatchString(flag) {
+		return "", fmt.Errorf("%.80q may be a comment or the end of the path: put the path in quotes, or a space after the # of a comment", strings.TrimSpace(comment))
 	}
 	value := strings.TrimSpace(strings.TrimSuffix(raw, comment))
 	if freeText.MatchString(flag) && !javaText.MatchString(value) {

@@ -4,6 +4,7 @@ package advice
 import (
 	"fmt"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -61,6 +62,9 @@ func (c Commands) Plain(words string) string { return "muster " + words + c.flag
 // Whole returns a command that is written out, and has no "--", with the flags.
 func (c Commands) Whole(command string) string { return command + c.flags }
 
+// clusterCommand matches the name of a command that takes the flags of a cluster.
+var clusterCommand = regexp.MustCompile(`muster (status|doctor|consume|produce|cluster (members|remove)|(topics|groups|offsets|cutover|brokers|users|profiles|acls|registry) [a-z])`)
+
 // FlagsNote names the flags that the commands in text lack, or is empty. Most sentences come from a library
 // or a daemon that does not know how its reader reaches the cluster, and without the flags a command
 // would address another one.
@@ -68,7 +72,7 @@ func (c Commands) FlagsNote(text string) string {
 	switch {
 	case c.Config != "" && strings.Count(text, "muster recover") > strings.Count(text, "muster recover --config"):
 		return "on this node, muster recover needs --config " + safetext.ShellWord(c.Config)
-	case c.flags != "" && strings.Count(text, "muster ") > strings.Count(text, c.flags):
+	case c.flags != "" && len(clusterCommand.FindAllStringIndex(text, -1)) > strings.Count(text, c.flags):
 		return "to reach this cluster, a command needs" + c.flags
 	}
 	return ""

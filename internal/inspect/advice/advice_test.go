@@ -64,6 +64,7 @@ func TestFlagsNote(t *testing.T) {
 		"to restore: muster offsets undo shop":                  flags,
 		c.Plain("status") + ", then muster registry doctor":     flags,
 		c.Plain("status") + ", then " + c.On("groups ls", "-g"): "",
+		"none yet: muster server; or see muster profiles":       "",
 		"the group is stable":                                   "",
 		"run muster recover":                                    config,
 	} {

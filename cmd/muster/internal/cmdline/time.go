@@ -20,12 +20,12 @@ func ParseTime(text string, now time.Time) (at time.Time, how string, err error)
 	if strings.EqualFold(trimmed, "now") {
 		return now, "the current time", nil
 	}
-	date := strings.Replace(strings.ToUpper(trimmed), " ", "T", 1)
+	date := strings.Replace(strings.Replace(strings.ToUpper(trimmed), " ", "T", 1), " ", "", 1)
 	for _, layout := range []string{time.DateOnly, "2006-01-02T15:04", "2006-01-02T15:04:05"} {
 		if at, err := time.Parse(layout, date); err == nil {
 			return at, "UTC, because it names no zone", nil
 		}
-		for _, zone := range []string{"Z07:00", "Z0700", "Z07"} {
+		for _, zone := range []string{"Z07:00", "Z0700", "Z07", "UTC"} {
 			if at, err := time.Parse(layout+zone, date); err == nil && layout != time.DateOnly {
 				return at, InItsZone, nil
 			}

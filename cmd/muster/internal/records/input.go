@@ -34,7 +34,7 @@ const (
 // ErrPause says that the time has come before the next line.
 var ErrPause = errors.New("the input has paused")
 
-var errNotUTF16 = errors.New("the input begins with the byte-order mark of UTF-16, but is no such text: save it as UTF-8, or pass --raw to keep its bytes")
+var errNotUTF16 = errors.New("the input begins with the byte-order mark of UTF-16, but is damaged, binary or without a line end: save it as UTF-8, or pass --raw to keep its bytes")
 
 // Lines splits an input into lines.
 type Lines struct {

@@ -57,11 +57,8 @@ func readConfigFile(c *cli.Command) error {
 // unitSettings is the EnvironmentFile of the systemd unit.
 const unitSettings = "/etc/muster/muster.env"
 
-// identityFile is in each data directory in which a daemon has run.
-const identityFile = "muster.json"
-
 func hasRun(c *cli.Command) bool {
-	_, err := os.Stat(filepath.Join(c.String("data-dir"), identityFile))
+	_, err := os.Stat(filepath.Join(c.String("data-dir"), "muster.json"))
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
@@ -135,6 +132,10 @@ func applyLine(c *cli.Command, l configfile.Line) error {
 		return applyTopicDefault(c, l)
 	}
 	value := l.Value
+	// The syntax alone decides what a line means. But a daemon must not leave its data or its backups for an empty directory.
+	if _, missing := os.Lstat(l.Written); missing == nil && l.Written != value {
+		return fmt.Errorf("the path %.200q exists, but the line does not mean it: put the path that you mean in quotes", l.Written)
+	}
 	if strings.HasSuffix(settingsfile.Name(l.Key), "listeners") {
 		value = strings.TrimPrefix(value, "PLAINTEXT://")
 		if strings.Contains(value, "CONTROLLER://") {
@@ -167,10 +168,6 @@ func checkValue(c *cli.Command, l configfile.Line, value string) (err error) {
 	case "zookeeper-allow", "listen-allow":
 		_, err = settings.ParseNetworks(l.Flag, []string{value})
 	case "listener", "listener-advertise":
-	case "data-dir": // A daemon must not leave its data for an empty directory.
-		if _, missing := os.Stat(filepath.Join(l.Written, identityFile)); missing == nil && l.Written != value {
-			err = fmt.Errorf("the daemon's data is in %q, as the line is written: put that in quotes, with no comment", l.Written)
-		}
 	default:
 		err = settings.Read(c, slices.DeleteFunc(new(broker.Config).Settings(), func(s broker.Setting) bool { return s.Flag != l.Flag }))
 	}
