@@ -14,9 +14,9 @@ func TestMutants(t *testing.T) {
 	for off := none + 1; off < numGuards; off++ {
 		t.Run(off.String(), func(t *testing.T) {
 			if off > none+3 { // the first three show that the simulation can fail
-				soak.Only(t, "searches up to 2,000 schedules")
+				soak.Only(t, "searches up to 10,000 schedules")
 			}
-			_, failed := runAll(1, 2000, off)
+			_, failed := runAll(1, 10_000, off) // The rarest fault shows in about one schedule of 1,000.
 			if failed == nil {
 				t.Fatal("nothing goes wrong without it")
 			}

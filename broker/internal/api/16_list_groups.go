@@ -34,12 +34,8 @@ const listGroupsMax = 5
 // listRetry is longer than the pauses of backOff, because each attempt lists all groups.
 const listRetry = 200 * time.Millisecond
 
-// What is said of groups that only commit.
-const (
-	stateEmpty  = "Empty"
-	stateDead   = "Dead"
-	typeClassic = "classic"
-)
+// stateDead is what DescribeGroups says of a group that does not exist.
+const stateDead = "Dead"
 
 func (h *handlers) registerListGroups(srv *wire.Server) {
 	srv.Register(int16(kmsg.ListGroups), 0, listGroupsMax, h.listGroups)

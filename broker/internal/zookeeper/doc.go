@@ -132,8 +132,7 @@
 //     group's offset. A write sets the group's offset, and drops the position.
 //
 // A position is deleted with its node, so also with the group or the topic. "muster offsets reset"
-// drops it, and with --to-position makes it the group's offset. A daemon of an older release shows the
-// group's offset instead.
+// drops it, and with --to-position makes it the group's offset.
 //
 // # Readers that never register
 //

@@ -32,11 +32,13 @@ func ParseTime(text string, now time.Time) (at time.Time, how string, err error)
 		}
 	}
 	// A number of another length could be in another unit, or a date such as 20261201.
-	switch n, err := strconv.ParseUint(trimmed, 10, 63); {
-	case err == nil && n >= 1e9 && n < 1e10:
-		return time.Unix(int64(n), 0), "seconds since 1970", nil
-	case err == nil && (n < 1e7 || n >= 1e12 && n < 1e13):
-		return time.UnixMilli(int64(n)), "milliseconds since 1970", nil
+	if n, err := strconv.ParseUint(trimmed, 10, 63); err == nil {
+		switch digits := len(strconv.FormatUint(n, 10)); {
+		case digits == 10:
+			return time.Unix(int64(n), 0), "seconds since 1970", nil
+		case digits == 13, digits < 8:
+			return time.UnixMilli(int64(n)), "milliseconds since 1970", nil
+		}
 	}
 	if d, ok := ParseAge(trimmed); ok {
 		return now.Add(-d), d.String() + " ago", nil
