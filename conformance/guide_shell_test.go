@@ -89,6 +89,7 @@ func (s *guideShell) doWithStatus(status int, command string, want ...string) st
 	p.exits(status, patience)
 	// The guide's etcd has the default address, which suggested commands leave out.
 	out := strings.ReplaceAll(p.printed(), " --etcd-endpoints "+s.etcd, "")
+	out = strings.NewReplacer("\n(to reach this cluster, a command needs)\n", "\n", " (to reach this cluster, a command needs)", "").Replace(out)
 	for _, problem := range lacks(out, want...) {
 		s.t.Errorf("%s: %s", command, problem)
 	}

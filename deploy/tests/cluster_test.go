@@ -231,7 +231,7 @@ done`))
 
 	follow(script("node3", `systemctl stop muster; rm -r /var/lib/muster/*
 refused 'cluster remove'
-until $(journalctl -u muster | grep -o 'muster cluster remove .*profile' | tail -1); do sleep 1; done
+until $(journalctl -u muster | sed -n 's/.*\(muster cluster remove [^ ]*\) .*a command needs\( --profile [^;)]*\).*/\1\2/p' | tail -1); do sleep 1; done
 systemctl start muster`), script("here", threeVoters), script("here", "until ./muster cluster remove node3; do sleep 1; done"),
 		script("node3", `refused 'has removed this member'; test -z "$(journalctl -u muster | grep 'panic:')"`))
 	commits()

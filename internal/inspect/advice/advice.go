@@ -69,13 +69,14 @@ var clusterCommand = regexp.MustCompile(`muster (status|doctor|consume|produce|c
 // or a daemon that does not know how its reader reaches the cluster, and without the flags a command
 // would address another one.
 func (c Commands) FlagsNote(text string) string {
-	switch {
-	case c.Config != "" && strings.Count(text, "muster recover") > strings.Count(text, "muster recover --config"):
-		return "on this node, muster recover needs --config " + safetext.ShellWord(c.Config)
-	case c.flags != "" && len(clusterCommand.FindAllStringIndex(text, -1)) > strings.Count(text, c.flags):
-		return "to reach this cluster, a command needs" + c.flags
+	var notes []string
+	if c.flags != "" && len(clusterCommand.FindAllStringIndex(text, -1)) > strings.Count(text, c.flags) {
+		notes = append(notes, "to reach this cluster, a command needs"+c.flags)
 	}
-	return ""
+	if c.Config != "" && strings.Count(text, "muster recover") > strings.Count(text, "muster recover --config") {
+		notes = append(notes, "on this node, muster recover needs --config "+safetext.ShellWord(c.Config))
+	}
+	return strings.Join(notes, "; ")
 }
 
 // WithFlagsNote returns a sentence with its FlagsNote.

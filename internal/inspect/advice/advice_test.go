@@ -65,6 +65,7 @@ func TestFlagsNote(t *testing.T) {
 		c.Plain("status") + ", then muster registry doctor":     flags,
 		c.Plain("status") + ", then " + c.On("groups ls", "-g"): "",
 		"none yet: muster server; or see muster profiles":       "",
+		"run muster cluster remove a, or muster recover":        strings.TrimSuffix(flags, ")") + "; " + strings.TrimPrefix(config, " ("),
 		"the group is stable":                                   "",
 		"run muster recover":                                    config,
 	} {
