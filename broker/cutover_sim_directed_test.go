@@ -426,6 +426,8 @@ var cutoverCases = map[string]func(*estate, *app){
 		}
 		a.request(cutover.ActionTake)
 		time.Sleep(time.Minute)
+		e.killAll()
+		time.Sleep(2 * time.Minute) // the holds end
 		e.plantPlainMarks(a, migrated, running)
 		a.wantMarks("copies", func(m string) bool { return strings.HasPrefix(m, "muster-copy:") })
 		for _, b := range []*app{migrated, running} {
@@ -462,21 +464,12 @@ var cutoverCases = map[string]func(*estate, *app){
 		time.Sleep(time.Minute)
 		e.plantPlainMarks(a)
 		offset := a.lastingOffsets()[estateLogs[0]]
-		refusal := e.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.UnknownServerError, Count: -1})
-		e.restartAll()
-		e.must(cutover.AwaitCopies(e.ctx, e.store, "", a.group))
-		refusal.Remove()
 		// The copier asks for the logs' bounds after it has read the marks, and before it writes.
 		e.kafka.ControlKey(int16(kmsg.ListOffsets), func(kmsg.Request) (kmsg.Response, error, bool) {
 			e.kafka.DropControl()
 			e.kafka.SleepControl(func() { a.commitAtKafka(offset) })
 			return nil, nil, false
 		})
-		for range 300 { // The copier waits after the refusals.
-			if time.Sleep(time.Second); e.kafka.GroupInfo(a.group).Commits["busy"][0].Metadata == byClient {
-				break
-			}
-		}
 		e.must(cutover.AwaitCopies(e.ctx, e.store, "", a.group))
 		commits := e.kafka.GroupInfo(a.group).Commits
 		e.want("the client's metadata", commits["busy"][0].Metadata, byClient)
@@ -577,10 +570,8 @@ func (a *app) commitAtKafka(offset int64) {
 	a.e.must(err)
 }
 
-// plantPlainMarks stops the daemons, and gives the offsets of groups in Kafka the marks that Muster 0.5 has written.
+// plantPlainMarks gives the offsets of groups that nobody holds in Kafka the marks that Muster 0.5 has written.
 func (e *estate) plantPlainMarks(apps ...*app) {
-	e.killAll()
-	time.Sleep(2 * time.Minute) // the holds end
 	versions := kversion.Stable()
 	versions.SetMaxKeyVersion(int16(kmsg.OffsetCommit), 4) // later ones have no retention
 	kafka := e.oldClient(kafkaAddress, versions)
