@@ -3,10 +3,8 @@
 package deploy
 
 import (
-	"bytes"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/pem"
 	"net"
 	"net/netip"
 	"os"
@@ -93,21 +91,6 @@ func (w *secureWalk) userClient(user string) []kgo.Opt {
 	return []kgo.Opt{kgo.SeedBrokers("node1:9093", "node2:9093", "node3:9093"), kgo.Dialer(w.tlsDialer(appsAddress).DialContext), kgo.SASL(auth.AsSha512Mechanism())}
 }
 
-// awaitRenewal waits until each daemon shows the certificate that was last copied to its machine.
-func (w *secureWalk) awaitRenewal() {
-	for _, name := range machineNames {
-		want, _ := pem.Decode([]byte(w.read(w.reader.homes, name, "listener.pem")))
-		until(w.t, patience, name+" shows its new certificate", func() bool {
-			conn, err := w.tlsDialer(readerAddress).Dial("tcp", name+":9093")
-			if err != nil {
-				w.t.Fatal(err)
-			}
-			defer conn.Close()
-			return bytes.Equal(conn.(*tls.Conn).ConnectionState().PeerCertificates[0].Raw, want.Bytes)
-		})
-	}
-}
-
 // grep returns the matching lines of a command's output on all machines.
 func (w *secureWalk) grep(pattern string, argv ...string) (lines []string) {
 	for _, name := range machineNames {
@@ -115,10 +98,6 @@ func (w *secureWalk) grep(pattern string, argv ...string) (lines []string) {
 		lines = append(lines, regexp.MustCompile(`(?m)^.*(`+pattern+`).*$`).FindAllString(out, -1)...)
 	}
 	return lines
-}
-
-func (w *secureWalk) denials() string {
-	return strings.Join(w.grep(`^muster_acl_denials_total\{`, "curl", "-fs", "http://127.0.0.1:8080/metrics"), "\n")
 }
 
 // checkNobodyRefused requires that the logs have only the reader's attempts. Clients retry some

@@ -11,6 +11,7 @@ import (
 	"io"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -317,6 +318,9 @@ func (r *recording) showDoctorWithoutWait() {
 	if *recordFrom != "" {
 		_, table, _ = r.execute(line)
 		_, data, _ = r.execute(line + " -o json")
+		// During that wait the daemon's observer finds two groups stuck, which a Doctor alone does not know of.
+		table = substitute(table, []substitution{{`^warning +group-moving .*\n|^group-moving: .*\n.*\n\n`, ""}, {`12 findings`, "10 findings"}})
+		data = regexp.MustCompile(`,\s*\{\s*"code": "group-moving",[^}]*\}`).ReplaceAllString(data, "")
 	} else {
 		report, err := (&doctor.Doctor{Store: expiredLeases{r.st}, Ask: doctor.Network(groupapi.Dialer{}), Settle: time.Millisecond}).Examine(r.Context())
 		r.must(err)
@@ -374,7 +378,11 @@ func (r *recording) compare() {
 		r.Fatalf("ran %d commands, and %s has %d", len(got), releasedOutput, len(want))
 	}
 	for i := range got {
-		if got[i] != want[i] {
+		same := got[i] == want[i]
+		if strings.HasPrefix(want[i], "registry doctor") { // The order of the findings of one severity has changed.
+			same = slices.Equal(slices.Sorted(strings.Lines(got[i])), slices.Sorted(strings.Lines(want[i])))
+		}
+		if !same {
 			r.Errorf("today:\n%s\nreleased:\n%s", got[i], want[i])
 		}
 	}
