@@ -204,7 +204,8 @@ func TestCutoverKeepsDigestACLs(t *testing.T) {
 	app := zk.DigestACL(zk.PermAll, "app", "secret")
 	acls := map[string][]zk.ACL{
 		"open":   slices.Concat(app, zk.WorldACL(allButAdmin)),
-		"closed": slices.Concat(app, zk.DigestACL(allButAdmin, "muster", "secret")),
+		"closed": slices.Concat(app, zk.DigestACL(zk.PermAll, "muster", "secret")),
+		"masked": slices.Concat(app, zk.DigestACL(allButAdmin, "muster", "secret")),
 	}
 	ids := func(group string) string { return "/kafka/consumers/" + group + "/ids" }
 	for group, acl := range acls {
@@ -215,7 +216,12 @@ func TestCutoverKeepsDigestACLs(t *testing.T) {
 	e.startDaemon(append(e.flags(), "--zookeeper-auth-file", e.behind.file("digest", "muster:secret"))...)
 	for group, want := range acls {
 		for _, move := range []string{"take", "return"} {
-			e.says(0, "cutover "+move+" "+group)
+			switch {
+			case group != "masked":
+				e.says(0, "cutover "+move+" "+group)
+			case move == "take": // The blocker could not inherit the digest that Muster cannot see.
+				e.says(1, "cutover take masked", "the right ADMIN")
+			}
 			if got, _, err := e.old.GetACL(ids(group)); !slices.Equal(got, want) {
 				t.Errorf("after the %s of group %s, the ACL is %v (%v), want %v", move, group, got, err, want)
 			}
