@@ -66,8 +66,10 @@ func PrintData(c *cli.Command, facts any, stream bool) error {
 			text = "---\n" + text
 		}
 	}
-	_, err = io.WriteString(c.Writer, text)
-	if note := flagsNote(c, text); note != "" && !stream {
+	if _, err = io.WriteString(c.Writer, text); stream {
+		return err // A stream would repeat the note, and pay for it with each value.
+	}
+	if note := flagsNote(c, text); note != "" {
 		Notice(c, "(%s)", note)
 	}
 	return err
