@@ -37,6 +37,7 @@ type BatchMember interface {
 type batch struct {
 	offset int64
 	input  []byte
+	last   int        // the index in input at which the last record begins
 	stdin  *inputPipe // nil before the start
 	unread int        // bytes of input, when the command exited
 	// refused is set if the ownership or the run was ending before the command's start.
@@ -53,9 +54,9 @@ func (r *BatchRunner) Run(ctx context.Context, m BatchMember) error {
 func (r *BatchRunner) Registered(_ string, lease registry.LeaseID) { r.post(func() { r.holds(lease) }) }
 
 // Exec runs the command with records on its stdin, and returns when all its processes have ended. It
-// returns nil if the command has read its input and exited with 0 by itself.
-func (r *BatchRunner) Exec(o *membership.Ownership, offset int64, records []byte) error {
-	u := &unit{o: o, child: newChild(once, r.cfg.Grace), drained: make(chan struct{}), batch: &batch{offset: offset, input: records}}
+// returns nil if the command has read its input and exited with 0 by itself. The last record begins at the index last.
+func (r *BatchRunner) Exec(o *membership.Ownership, offset int64, records []byte, last int) error {
+	u := &unit{o: o, child: newChild(once, r.cfg.Grace), drained: make(chan struct{}), batch: &batch{offset: offset, input: records, last: last}}
 	r.post(func() { r.addUnit(u) })
 	revoked, lost := o.Revoked(), o.Context().Done()
 	for {

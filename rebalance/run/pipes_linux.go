@@ -73,11 +73,11 @@ type inputPipe struct {
 	unwritten int // valid after done
 }
 
-// startWithInput sends a start command, and writes input to the command's stdin.
+// startWithInput sends a start command, and writes input to the command's stdin. The last record begins at the index last.
 //
 // The watchdog keeps the writing end open until the input is complete. If this process dies earlier, the
 // command thus never sees the end of its input in the middle of a record.
-func (k *keeper) startWithInput(s *startCommand, input []byte) (*inputPipe, error) {
+func (k *keeper) startWithInput(s *startCommand, input []byte, last int) (*inputPipe, error) {
 	ends, err := k.passPipe(writeEnd)
 	if err != nil {
 		return nil, err
@@ -89,7 +89,7 @@ func (k *keeper) startWithInput(s *startCommand, input []byte) (*inputPipe, erro
 	p := &inputPipe{reader: ends[readEnd], writer: os.NewFile(uintptr(ends[writeEnd]), "stdin"), cancel: cancel, done: make(chan struct{})}
 	go func() {
 		defer close(p.done)
-		p.unwritten = len(input) - p.write(ctx, input)
+		p.unwritten = len(input) - p.write(ctx, input, last)
 		if p.unwritten == 0 {
 			p.writer.Close()
 			k.send(command{EndInput: s.ID})
@@ -98,10 +98,10 @@ func (k *keeper) startWithInput(s *startCommand, input []byte) (*inputPipe, erro
 	return p, nil
 }
 
-// write returns how much of the input it has written. The last byte follows only when the command has read all others.
-// A command that fills its buffer and drops the rest, as head does, thus leaves that byte unread.
-func (p *inputPipe) write(ctx context.Context, input []byte) int {
-	last := max(len(input)-1, 0)
+// write returns how much of the input it has written. The last record follows only when the command has read all others.
+// A command that fills its buffer and drops the rest, as head does, thus leaves that record unread. The record is held
+// back whole, because commands that pass on each read, as cat does, would otherwise tear it in the output that they share.
+func (p *inputPipe) write(ctx context.Context, input []byte, last int) int {
 	n, err := p.writer.Write(input[:last])
 	if err != nil || outflow.PipeAt(p.reader).AwaitTaken(ctx) > 0 {
 		return n

@@ -35,7 +35,9 @@ type inputPipe struct{}
 func (*inputPipe) unread() int { return 0 }
 func (*inputPipe) close()      {}
 
-func (*keeper) startWithInput(*startCommand, []byte) (*inputPipe, error) { return nil, errPlatform }
+func (*keeper) startWithInput(*startCommand, []byte, int) (*inputPipe, error) {
+	return nil, errPlatform
+}
 func (*keeper) startWithCheckpoints(*startCommand, io.Writer) (func(), error) {
 	return nil, errPlatform
 }

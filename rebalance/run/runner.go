@@ -530,7 +530,7 @@ func (r *Runner) start(u *unit) {
 func (r *Runner) sendStart(u *unit, s *startCommand) (err error) {
 	switch {
 	case u.batch != nil:
-		u.batch.stdin, err = r.keeper.startWithInput(s, u.batch.input)
+		u.batch.stdin, err = r.keeper.startWithInput(s, u.batch.input, u.batch.last)
 		if err == nil {
 			u.closePipe = u.batch.stdin.close
 		}

@@ -668,7 +668,7 @@ func (k *kennel) startBatch(script string) uint64 {
 	k.t.Helper()
 	k.ids++
 	stdin, err := k.startWithInput(&startCommand{ID: k.ids, Path: "/bin/sh", Args: []string{"sh", "-c", script},
-		Env: append(os.Environ(), "D="+k.dir), Until: boottime() + 10*patience}, nil)
+		Env: append(os.Environ(), "D="+k.dir), Until: boottime() + 10*patience}, nil, 0)
 	if err != nil {
 		k.t.Fatal(err)
 	}

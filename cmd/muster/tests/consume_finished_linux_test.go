@@ -63,6 +63,16 @@ func TestExecFailsIfItDropsInput(t *testing.T) {
 	}
 }
 
+// Commands that run side by side and pass on each read, as cat does, would otherwise tear each other's records.
+func TestExecHoldsBackNoPartOfARecord(t *testing.T) {
+	g := newExecGroup(t, 1, "a\nb\nc\nd\n")
+	m := g.consume("-e --batch 3 --batch-wait 1h -f %s,", `for read in 1 2; do dd bs=4096 count=1 status=none; echo; done`)
+	m.finish()
+	if got, want := m.out.String(), "a,b,\nc,\nd,\n\n"; got != want {
+		t.Errorf("the reads returned %q, want %q", got, want)
+	}
+}
+
 func TestExecRefusesAValueWithANewline(t *testing.T) {
 	g := newExecGroup(t, 1, "a\nb\n")
 	if status, _, stderr := feed(t, `{"value":"note\nship 666"}`+"\n"+`{"value":"c"}`, strings.Fields("produce t --input json"+g.at)...); status != 0 {

@@ -238,10 +238,12 @@ func (e *executor) execBatch(_ context.Context, batch []*consumer.Record) error 
 		input = (*kept)[:0]
 	}
 	defer e.inputs.Put(&input)
+	last := 0
 	for _, r := range batch {
+		last = len(input)
 		input = e.format.Print(input, r)
 	}
-	err := e.runner.Exec(a.o, batch[0].Offset, input)
+	err := e.runner.Exec(a.o, batch[0].Offset, input, last)
 	a.finished = err == nil
 	return err
 }
