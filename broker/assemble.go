@@ -30,6 +30,7 @@ import (
 	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/inspect/follower"
 	"github.com/muster-io/muster/internal/inspect/groups"
+	"github.com/muster-io/muster/internal/inspect/survey"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -175,6 +176,7 @@ func (d *Daemon) newWireServer() *wire.Server {
 		Access: d.guard.Rights(), AccessEditor: d.accessEditor(),
 		Admin: topics, Agents: d.agents,
 		Quorum: d.client, Usage: d.metrics.Wire.Usage, Drops: d.drops, Observer: d.observer, Checkup: selfCheck{d}, Guard: d.metrics.Guard, Logger: d.log,
+		OldOwners: survey.NewOwnersDesk(d.store, cfg.Root, cfg.ZooKeeperFrom, d.zooKeeperLogin),
 	})
 	d.zk.admin = options.Admin
 	api.Register(srv, apiCluster{d.state, d.producerIDs, topics}, options)

@@ -74,6 +74,13 @@ func (p *phase) explanation() string {
 	return p.waits
 }
 
+// starting reports whether the daemon has not served yet.
+func (p *phase) starting() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.name != stepServing && p.name != stepStopping
+}
+
 // check passes while the daemon serves.
 func (p *phase) check() Check {
 	p.mu.Lock()

@@ -86,25 +86,36 @@ func (d *Daemon) httpHandler() http.Handler {
 			_, _ = fmt.Fprintf(w, "muster broker %d: /metrics /healthz /readyz\n%s", d.cfg.ID, hint)
 		}
 	}
+	page := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/events" && d.phase.starting() { // the page shows this answer
+			d.sayStarting(w, r)
+			return
+		}
+		d.cfg.Page.ServeHTTP(w, r)
+	})
 	switch {
 	case d.cfg.Page == nil:
 		mux.Handle("GET /{$}", index(""))
 	case login != nil: // under any Host, since a browser gives another site no password
-		mux.Handle("GET /", login.Require(d.cfg.Page, http.HandlerFunc(sayStarting)))
+		mux.Handle("GET /", login.Require(page, http.HandlerFunc(d.sayStarting)))
 	case monitor.IsLoopback(d.http):
-		mux.Handle("GET /", monitor.LocalOnly(d.cfg.Page))
+		mux.Handle("GET /", monitor.LocalOnly(page))
 	case d.cfg.HTTPPage:
 		d.log.Info("serving the page, read-only and without authentication, to the network", "listen", d.HTTPAddress())
-		mux.Handle("GET /", d.cfg.Page)
+		mux.Handle("GET /", page)
 	default:
 		mux.Handle("GET /{$}", index("The page is off because --http is not a loopback address. Start the daemon with --http-page to serve it, or with --http-login.\n"))
 	}
 	return mux
 }
 
-// sayStarting answers with 503, because a 401 would make browsers forget a right password.
-func sayStarting(w http.ResponseWriter, _ *http.Request) {
-	http.Error(w, "the daemon is starting", http.StatusServiceUnavailable)
+// sayStarting answers with 503, because a 401 would make browsers forget a right password. It tells no more than /readyz.
+func (d *Daemon) sayStarting(w http.ResponseWriter, _ *http.Request) {
+	text := "the daemon is starting"
+	if d.phase.starting() {
+		text = "the daemon is " + d.phase.check().Reason
+	}
+	http.Error(w, text, http.StatusServiceUnavailable)
 }
 
 // Registry returns the daemon's connection to etcd. It is valid until Close.

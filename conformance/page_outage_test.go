@@ -27,7 +27,7 @@ func TestPageInAnOutage(t *testing.T) {
 	w := p.browser
 	w.open("http://" + p.http + "/")
 	w.shows("#summary", `^6 groups, none unhealthy$`)
-	w.shows("#groups tr", `^shop stable 1 6 of 6 0 caught up .* shop_vm-1…3-9f3a1b2c joined$`)
+	w.shows("#groups tr", `^shop stable 1 6 of 6 0 caught up .* shop_vm-1798282577123-9f3a1b2c joined$`)
 
 	c.nodes[1].daemon.Kill()
 	w.shows("#summary", `^Daemon 2 is down$`)

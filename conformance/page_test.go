@@ -85,10 +85,10 @@ func (p *pageRun) runCommands() {
 func (p *pageRun) watchMembersChange() {
 	w := p.browser
 	p.openGroup("shop")
-	w.shows("#members tr", `\Anode-1 \S+ orders 0–1 0 <?\d+ \w+\nnode-2 \S+ orders 2–3 0 .*\nnode-3 \S+ orders 4–5 0 .*\z`)
+	w.shows("#members tr", `\Anode-1 \S+ pid \d+ orders:0-1 0 <?\d+ \w+\nnode-2 \S+ pid \d+ orders:2-3 0 .*\nnode-3 \S+ pid \d+ orders:4-5 0 .*\z`)
 
 	p.timed("a death", func() { p.members["node-3"].Kill(); p.showsDeath() })
-	w.shows("#picture tbody tr", `^orders 4(–5)? .*node-3 <?[\d.]+ m?s node-2$`)
+	w.shows("#picture tbody tr", `^orders:4(-5)? .*node-3 <?[\d.]+ m?s node-2$`)
 
 	p.members["node-2"].signal(syscall.SIGTERM)
 	w.shows("#moves li", `\A\S+ node-2 left .*from node-2 to node-1, gap of `)
@@ -106,6 +106,7 @@ func (p *pageRun) watchMigration() {
 	w := p.browser
 	p.tool("offsets", "migrate", "shop")
 	w.shows("#migration", `Phase dual since .* Next step to phase topic: ready muster offsets migrate advance shop --etcd-endpoints http`)
+	w.shows("#partitions tr", `^orders:0 .* registry [\d,]+, topic [\d,]+`)
 	p.review("migration")
 	p.tool("offsets", "migrate", "advance", "shop")
 	w.shows("#migration", `Phase topic since `)
@@ -176,9 +177,9 @@ func (p *pageRun) watchKafkaClients() {
 		}
 		w.shows("#group", fmt.Sprintf(`^search stable .* Members %d Partitions owned [\d,]+ of [\d,]+ Lag 0 `, i+1))
 	}
-	w.shows("#members tr", `\A(indexer-[[:xdigit:]]{8} indexer-[-[:xdigit:]]{36} .* clicks \d+–\d+ .*\n?){3}\z`)
-	w.shows("#picture tbody tr", `^clicks \d+–\d+ .* [\d.]+ m?s indexer-[[:xdigit:]]{8}$`)
-	w.shows("#partitions tr", `\Aclicks 0 indexer-\S+ .* <?\d+ (s|min)$`)
+	w.shows("#members tr", `\A(indexer-[[:xdigit:]]{8} indexer-[-[:xdigit:]]{36} .* clicks:\d+-\d+ .*\n?){3}\z`)
+	w.shows("#picture tbody tr", `^clicks:\d+-\d+ .* [\d.]+ m?s indexer-[[:xdigit:]]{8}$`)
+	w.shows("#partitions tr", `\Aclicks:0 indexer-\S+ .* <?\d+ (s|min)$`)
 	p.review("large-group")
 	w.holds(`document.querySelectorAll('#partitions tr').length === 30`)
 	w.click("#more-partitions")
@@ -240,19 +241,26 @@ func (p *pageRun) watchStall() {
 	w.shows("#groups tr", `^archive stable .* catching up `)
 	w.shows("#summary", `^5 groups, 2 unhealthy$`)
 	w.shows("#needy li", `\Abilling .*stalled since \d\d:\d\d:\d\d .*\nreports .*\z`)
+	w.shows("#changes li", `^\d\d:\d\d:\d\d \S+: `)
 	p.review("overview")
+	for word, want := range map[string]string{"stalled": `\Abilling\z`, "healthy": `\Aarchive\nsearch\nshop\z`, "table": `\A\z`} {
+		eval[bool](w, `history.pushState(null, '', %s), dispatchEvent(new PopStateEvent('popstate'))`, "?sort=name&filter="+word)
+		w.shows("#groups th", want)
+	}
+	eval[bool](w, `history.pushState(null, '', './'), dispatchEvent(new PopStateEvent('popstate'))`)
 	p.openGroup("billing")
-	w.shows("#partitions tr", `^invoices 0 billing-1 stalled for `)
+	w.shows("#partitions tr", `^invoices:0 billing-1( on \S+)? stalled for `)
 	p.review("stalled-group")
 }
 
 func (p *pageRun) watchCluster() {
 	w := p.browser
 	w.click("#to-cluster")
-	w.shows("#doctor", `Examin`)
+	w.shows("#doctor", `\d+ problems?\.`)
 	w.shows("#daemons tr", `^daemon 1 answers `+p.kafka)
 	w.shows("#topics tr", `^orders 1 6 1 0$`)
-	w.shows("#findings li", `^warning: reports: .*odrers.* What to do: compare the subscription`)
+	w.shows("#problems li", `^group reports waits for a topic that does not exist .* topic-missing .*odrers`)
+	w.shows("#etcd-members tr", `^\S+ leader \S+ yes$`)
 	p.review("cluster")
 	p.runCommands()
 }

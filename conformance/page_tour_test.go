@@ -126,7 +126,7 @@ func (p *pageRun) showsTour() {
 // showsDeath waits, in the view of the group, for the outcome of killing node-3.
 func (p *pageRun) showsDeath() {
 	p.t.Helper()
-	p.browser.shows("#partitions tr", `\A(orders [0-2] node-1 .*\n){3}(orders [3-5] node-2 .*\n?){3}\z`)
+	p.browser.shows("#partitions tr", `\A(orders:[0-2] node-1 .*\n){3}(orders:[3-5] node-2 .*\n?){3}\z`)
 	p.browser.shows("#moves li", `\A\d\d:\d\d:\d\d node-3 died \(seen by the daemon on its host\) .*from node-3 to node-2, gap of `)
 }
 

@@ -44,6 +44,6 @@ func TestKafkaWithTooFewReplicasForOffsets(t *testing.T) {
 		})
 	}
 	// Once the group has the problem, status leaves out the finding that says the same.
-	awaitCause("status", "code: work_failing", "code: kafka\n")
+	awaitCause("status", "code: work-failing", "code: kafka-conflict\n")
 	awaitCause("registry doctor", "kafka-failing")
 }

@@ -58,6 +58,10 @@ type HistoryRecord struct {
 	// "died" followed by the evidence of the death in parentheses. "reserved" means that the member
 	// has left and keeps its place. With "drained" and "undrained" only the registration ends.
 	Departure string `json:"departure,omitempty"`
+	// Noticed marks a Departure that a daemon has written because nobody else did. With Late, that daemon has not
+	// seen the session end, so it may have ended long before.
+	Noticed bool `json:"noticed,omitempty"`
+	Late    bool `json:"late,omitempty"`
 
 	// ZooKeeper marks an entry that a daemon wrote for a member that joined through the
 	// daemon's ZooKeeper port.

@@ -261,6 +261,7 @@ type ConsumerRecord struct {
 	ExcludeInternalTopics *bool            `json:"exclude_internal_topics,omitempty"`
 	Notice                string           `json:"notice,omitempty"`
 	Host                  string           `json:"host,omitempty"` // the member's host, if its id does not include that
+	PID                   int32            `json:"pid,omitempty"`  // of the member's process, in its pid namespace
 	// StandIn is set if the group's coordinator has written the record for a Kafka client.
 	StandIn *StandIn `json:"stand_in,omitempty"`
 	// Address tells callers where they reach the member. Readers replace {partition} in it.

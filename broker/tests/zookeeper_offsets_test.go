@@ -434,7 +434,7 @@ func (g *movingGroup) wantDescribed(when string, want int64) {
 	topic, err := groupapi.Open(groupapi.Dialer{}, g.live[g.other].Address())
 	must(g.t, err)
 	defer topic.Close()
-	d, _, err := groups.Describe(g.t.Context(), g.st, "", "g", nil, topic)
+	d, _, err := groups.Describe(g.t.Context(), g.st, "", "g", nil, topic, groups.Elsewhere{})
 	if must(g.t, err); d.Partitions[0].Offset == nil {
 		g.t.Errorf("%s: no offset is shown, want %d", when, want)
 	} else if got := *d.Partitions[0].Offset; got != want {

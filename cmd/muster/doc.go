@@ -97,6 +97,15 @@
 //     "since"; if they apply, transactional_id, timeout_ms, "pending", "decided" and in_kafka.
 //   - warnings ("describe"): in a Kafka group: members in the registry, and members whose bytes
 //     cannot be read.
+//   - runs_at ("describe"): "zookeeper", "muster" or "kafka"; null if it runs nowhere, or if that is
+//     unknown. "state" and "members" are always those at Muster.
+//   - outside ("describe"): for each other address that has the group, or cannot be asked: "at",
+//     "members", "strategy" and "error".
+//   - owner_at, also_owned (partitions of "describe"): the address of "owner" if that is not Muster,
+//     and the owners at further addresses.
+//   - pid (members of "describe", "owner"): of one of Muster's own members.
+//   - at_latest, "after" ("history"): "time" is only an upper bound; the lower bound if "time" is null.
+//   - group, "broker" ("history" without a name): the subject of the entry; one of them is null.
 //   - in_kafka ("describe"): with --kafka, who has the upstream group: "summary", "known",
 //     "holder", "clients" and "error".
 //   - cutover ("describe"): with --zookeeper-from, which side has the group: "state", "summary",

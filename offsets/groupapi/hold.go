@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/registry"
 )
 
 // ErrNoKafka means that the group's coordinator is not a daemon in front of Kafka.
@@ -45,6 +46,8 @@ type Hold struct {
 	Fragile bool
 	// Joined says that the group has had members in Kafka. A daemon that has held it counts as one.
 	Joined bool
+	// Group has all members with their partitions while the group is Taken. Its Err says why they are unknown.
+	Group Classic
 }
 
 // KafkaMember is a client that has joined a group at Kafka itself.
@@ -110,7 +113,31 @@ func holdOf(g *kmsg.DescribeGroupsResponseGroup) (Hold, error) {
 	for _, m := range in.Others {
 		h.Others = append(h.Others, KafkaMember(m))
 	}
+	if h.Taken() {
+		h.Group = groupAtKafka(in.Assignment)
+	}
 	return h, nil
+}
+
+func groupAtKafka(a *client.KafkaAssignment) Classic {
+	switch {
+	case a == nil:
+		return Classic{Err: errors.New("the group's coordinator does not tell them; upgrade that daemon")}
+	case a.Unknown != "":
+		return Classic{Err: errors.New(a.Unknown)}
+	}
+	c := Classic{State: a.State, Assignor: a.Assignor, ProtocolType: ConsumerProtocol}
+	for _, o := range a.Members {
+		m := ClassicMember{ID: o.ID, ClientID: o.ClientID, Host: o.Host, InstanceID: o.InstanceID, Topics: o.Topics}
+		for _, topic := range slices.Sorted(maps.Keys(o.Partitions)) {
+			for _, number := range o.Partitions[topic] {
+				m.Assigned = append(m.Assigned, registry.TopicPartition{Topic: topic, Number: number})
+			}
+		}
+		c.Members = append(c.Members, m)
+	}
+	slices.SortFunc(c.Members, func(a, b ClassicMember) int { return strings.Compare(a.ID, b.ID) })
+	return c
 }
 
 // withoutAnswer returns the error of a response that lacks client.TagHold.

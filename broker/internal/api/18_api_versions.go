@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/wire"
 	"github.com/muster-io/muster/internal/base/contain"
+	"github.com/muster-io/muster/internal/inspect/survey"
 	"github.com/muster-io/muster/internal/inspect/watch"
 	"github.com/muster-io/muster/internal/kafka/checkup"
 	"github.com/muster-io/muster/internal/kafka/client"
@@ -61,7 +62,8 @@ func (h *handlers) apiVersions(conn context.Context, r *wire.Request) wire.Answe
 		return answer
 	}
 	group, observed := watch.Asked(&req.UnknownTags)
-	wantsOverview := observed || checkup.Asked(&req.UnknownTags) || usage.Asked(&req.UnknownTags)
+	oldGroup, wantsOwners := survey.AskedOwners(&req.UnknownTags)
+	wantsOverview := observed || wantsOwners || checkup.Asked(&req.UnknownTags) || usage.Asked(&req.UnknownTags)
 	denied := wantsOverview && h.rightsOf(r).needOverview() != nil
 	if denied {
 		client.SetDenied(&resp.UnknownTags)
@@ -70,6 +72,12 @@ func (h *handlers) apiVersions(conn context.Context, r *wire.Request) wire.Answe
 		return func(ctx context.Context) (_ kmsg.Response, err error) {
 			h.opts.Guard.Do(contain.Observer, func() { err = watch.Tell(ctx, h.opts.Observer, group, &resp.UnknownTags) })
 			return resp, err
+		}
+	}
+	if wantsOwners && h.opts.OldOwners != nil && !denied {
+		return func(ctx context.Context) (kmsg.Response, error) {
+			h.opts.Guard.Do(contain.Observer, func() { h.opts.OldOwners.Tell(ctx, oldGroup, &resp.UnknownTags) })
+			return resp, nil
 		}
 	}
 	if checkup.Asked(&req.UnknownTags) && h.opts.Checkup != nil && !denied {

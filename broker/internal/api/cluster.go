@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/internal/agent"
 	"github.com/muster-io/muster/internal/base/contain"
 	"github.com/muster-io/muster/internal/inspect/groups"
+	"github.com/muster-io/muster/internal/inspect/survey"
 	"github.com/muster-io/muster/internal/kafka/checkup"
 	"github.com/muster-io/muster/internal/kafka/usage"
 	"github.com/muster-io/muster/registry"
@@ -179,6 +180,8 @@ type Options struct {
 
 	// Observer tells Muster's tools about the progress of groups. May be nil.
 	Observer *groups.Observer
+	// OldOwners tells them who owns the partitions of a group in the old ZooKeeper. May be nil.
+	OldOwners *survey.OwnersDesk
 	// Checkup tells the daemons' observers what is wrong with this one. May be nil.
 	Checkup interface{ Report() checkup.Report }
 	// Guard contains a panic while the Observer is asked. May be nil.

@@ -91,6 +91,7 @@ func ofCluster() []Example {
 		{Key: kmsg.SASLHandshake}, {Key: kmsg.SASLAuthenticate}, {Key: kmsg.ApiVersions}, {Key: kmsg.DescribeCluster},
 		{Key: kmsg.ApiVersions, Use: "usage", From: 3, Needs: describe, Omits: true, Tag: private.TagUsage, Private: true},
 		{Key: kmsg.ApiVersions, Use: "observed", From: 3, Needs: describe, Omits: true, Tag: private.TagObserved, Private: true},
+		{Key: kmsg.ApiVersions, Use: "old group", From: 3, Needs: describe, Omits: true, Tag: private.TagOldGroup, Private: true},
 		{Key: kmsg.Metadata, Use: "report", From: 9, Needs: describe, Omits: true, Tag: private.TagKafka, Private: true, Behind: true, edit: noTopics},
 		{Key: kmsg.InitProducerID, Needs: []Need{cluster(access.IdempotentWrite)}},
 		{Key: kmsg.DescribeLogDirs, Needs: describe},

@@ -45,7 +45,7 @@ func TestAccessFindings(t *testing.T) {
 	start(3, "SASL_SSL", "log", day, -time.Hour)
 	start(4, "MTLS", "enforce", 2*day, day)
 	start(5, "MTLS", "enforce", 300*day, 31*day)
-	r.expect(1, "status", "registry-open", "daemon 2 has --acls enforce, listener "+listener, "expires at", "expired at")
+	r.expect(1, "status", "registry-open", "daemons 2,4-5 have --acls enforce, listener CLIENTS (MTLS)", "expires at", "expired at")
 	r.expect(1, "doctor", "registry-open", "muster: 6 findings",
 		"acls-differ", "daemon 1 has --acls off, but daemon 2 has enforce", "daemon 3 has --acls log, but",
 		"listener-missing", "daemon 1 lacks listener CLIENTS", "CLIENTS is SASL_SSL on daemon 3, but MTLS on daemon 2",

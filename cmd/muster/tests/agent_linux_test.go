@@ -66,7 +66,7 @@ func (h *agentHost) startMember(attr *syscall.SysProcAttr, line string, command 
 
 func awaitWatched(t *testing.T, group, member, want string) {
 	t.Helper()
-	row := regexp.MustCompile(`(?m)^MEMBER .* WATCHED\n(.+\n)*` + member + ` .* ` + want + `$`)
+	row := regexp.MustCompile(`(?m)^MEMBER .* WATCHED +PID\n(.+\n)*` + member + ` .* ` + want + ` +\d+$`)
 	wait.For(t, func() string {
 		_, stdout, stderr := call(t, strings.Fields("groups describe "+group)...)
 		return unless(row.MatchString(stdout), member, "is not watched:", want, stdout, stderr)

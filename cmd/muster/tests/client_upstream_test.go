@@ -99,7 +99,7 @@ func TestGroupInKafka(t *testing.T) {
 	_, _, stop := f.start("consume", "orders", "--group", "shop")
 	says(t, f.awaitFindings(doctor.CodeKafkaGroupShared), "modern on ", "read by the offsets in the registry")
 	stop()
-	f.want(0, "groups describe shop", "in Kafka: upstream clients are using the group: modern on ")
+	f.want(0, "groups describe shop", "group shop, 1 member, strategy cooperative-sticky, at-kafka", "who has it: Kafka, where its clients read", " modern")
 
 	f.start("consume", "orders", "--group", "shop", "--set", "offsets.storage=kafka")
 	says(t, f.awaitFindings(doctor.CodeKafkaGroupTaken), "these members wait")

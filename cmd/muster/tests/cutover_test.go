@@ -264,7 +264,8 @@ func TestCutoverStatusFromTheRegistry(t *testing.T) {
 	e.pretendCoordinator()
 	e.runOld("billing", "web-1")
 	e.rows(1, "ETCD", "billing zookeeper 1(web-1) - - lag=13 [] roll to Muster")
-	for _, command := range []string{"groups describe", "offsets show", "offsets export"} {
+	e.muster(1, "groups describe billing ETCD", "whether it runs in the old ZooKeeper is unknown: no daemon with --zookeeper-from is running")
+	for _, command := range []string{"offsets show", "offsets export"} {
 		e.muster(1, command+" billing ETCD", "the old ZooKeeper has each group that has not moved")
 	}
 

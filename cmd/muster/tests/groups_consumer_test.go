@@ -134,7 +134,7 @@ func TestConsumerGroupFromJoinToDeletion(t *testing.T) {
 	b.obey()
 	s.awaitHistory("cart", 4)
 	s.expectOnPage("groups history cart")
-	s.expect("groups history cart --partition items/3", 0, `\A.*\n.* a joined.*\n.* a assigned items/3 from nobody\n.* b joined.*\n.* b assigned items/3 from a\n\z`)
+	s.expect("groups history cart --partition items/3", 0, `\A.*\n.* a joined.*\n.* a assigned items:3 from nobody\n.* b joined.*\n.* b assigned items:3 from a\n\z`)
 	s.expect("groups history cart --limit 1 -o json", 0, `"moved": 2`, `"from": "a",\s+"to": "b"`)
 	b.leave(-2)
 	s.expect("groups describe cart", 0, "waiting for b to return$", "^b consumer away ", "kept for b, which is offline")
@@ -206,7 +206,7 @@ func TestMixedAndOddConsumerGroups(t *testing.T) {
 	await("stable: 1 member, strategy range")
 	s.consumer("shop", kgo.ServerSideBalancer())
 	await("stable: 2 members, .* epoch")
-	s.expect("groups describe shop", 0, `^web-\S+ classic \d+ orders orders/\d orders/\d - `, `^\S+ consumer \d+ orders orders/\d orders/\d - `)
+	s.expect("groups describe shop", 0, `^web-\S+ classic \d+ orders orders:\d orders:\d - `, `^\S+ consumer \d+ orders orders:\d orders:\d - `)
 	s.expect("groups verify shop", 0, "successful")
 	s.expect("registry doctor", 0, `^healthy.* 0 findings`)
 

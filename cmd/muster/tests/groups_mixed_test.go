@@ -74,7 +74,7 @@ func TestMixedGroupIsOneGroup(t *testing.T) {
 
 	s.expect("groups list", 0, "^shop stable 4 0 .* mixed 4 4 4 - -$")
 	s.expect("groups describe shop", 0, "^mixed group, members by kind: 1 zookeeper, 1 muster, 1 classic, 1 consumer$",
-		`^MEMBER SUBSCRIPTION KIND .*\na items:1 consumer .* web - -\nold items:1 muster .* (yes|no)\nstatic:pod1 items:1 classic .* kgo pod1 -\nzk items:1 zookeeper .* kafka-0.8 - -\n\n`)
+		`^MEMBER SUBSCRIPTION KIND .*\na items:1 consumer .* web - - -\nold items:1 muster .* (yes|no) \d+\nstatic:pod1 items:1 classic .* kgo pod1 - -\nzk items:1 zookeeper .* kafka-0.8 - - -\n\n`)
 	s.expect("groups describe shop -o json", 0, `"kind": ?"mixed"`, `"kind": ?"zookeeper"`)
 	s.expect("groups plan shop --without old", 0, "^items 1 1 old-0 a-0$")
 	s.expect("groups plan shop --without old --without zk", 1, "only Kafka clients would be left")
@@ -148,8 +148,8 @@ func TestHistoryAcrossChangesOfKind(t *testing.T) {
 
 	s.expectOwners(0, "old claimed", "old released", "c claimed", "c released", "back claimed", "back released", "a claimed", "a released", "back claimed")
 	s.expectOwners(3, "old claimed", "old released", "c claimed", "c ended", "back claimed")
-	s.expect("groups history shop --partition items/0", 0, " c released items/0 back joined$", " a released items/0 a left$")
-	s.expect("groups history shop --partition items/3", 0, " c claimed items/3 old left$", ` c ended items/3 c died \(its session expired\)$`)
+	s.expect("groups history shop --partition items/0", 0, " c released items:0 back joined$", " a released items:0 a left$")
+	s.expect("groups history shop --partition items/3", 0, " c claimed items:3 old left$", ` c ended items:3 c died \(its session expired\)$`)
 	if text := s.expect("groups history shop", 0); regexp.MustCompile(` (ended|released) - `).MatchString(text) {
 		t.Errorf("a departure has a line of its own beside its release:\n%s", text)
 	}
@@ -158,7 +158,7 @@ func TestHistoryAcrossChangesOfKind(t *testing.T) {
 // expectOwners compares the members' entries about a partition of items.
 func (s mixedStage) expectOwners(partition int32, want ...string) {
 	s.Helper()
-	entries, _, err := groups.History(s.Context(), s.st, "", "shop", groups.HistoryFilter{Topic: "items", Partition: &partition})
+	entries, _, err := groups.History(s.Context(), s.st, "", "shop", groups.HistoryFilter{Only: map[string][]int32{"items": {partition}}})
 	s.must(err)
 	var got []string
 	for _, e := range entries {

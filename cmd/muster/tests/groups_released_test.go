@@ -373,6 +373,11 @@ func (r *recording) compare() {
 	}
 	released, err := os.ReadFile(releasedOutput)
 	r.must(err)
+	// Two differences are intended: describe has gained a field, and tables spell partitions as the commands take them.
+	text = regexp.MustCompile(`,"runs_at":(null|"muster")`).ReplaceAllString(text, "")
+	released = regexp.MustCompile(`(?m)^(TIME N|[ab] consumer \d) .*$`).ReplaceAllFunc(released, func(row []byte) []byte {
+		return bytes.ReplaceAll(row, []byte(" orders/"), []byte(" orders:"))
+	})
 	got, want := strings.Split(text, "\n$ "), strings.Split(string(released), "\n$ ")
 	if len(got) != len(want) {
 		r.Fatalf("ran %d commands, and %s has %d", len(got), releasedOutput, len(want))

@@ -351,15 +351,16 @@ func TestHistory(t *testing.T) {
 		}
 		return list
 	}
-	const ended = "dead ended t/1 dead died (its session ended)"
+	const ended = "dead ended t:1 dead died (its session ended)"
 	for args, want := range map[string]string{
-		"":                                       "dead claimed t/1 dead joined|a claimed t/0 a joined|" + ended + "|a claimed t/1 dead died (its session ended)",
-		"--partition t/0":                        "a claimed t/0 a joined",
-		"--partition t/1-0":                      "a claimed t/0 a joined",
-		"--limit 1":                              "a claimed t/1 dead died (its session ended)",
-		"--since 40m":                            "a claimed t/1 dead died (its session ended)",
-		"--partition u":                          "",
-		"--since 2020-01-01T00:00:00Z --limit 2": ended + "|a claimed t/1 dead died (its session ended)",
+		"":                                       "dead claimed t:1 dead joined|a claimed t:0 a joined|" + ended + "|a claimed t:1 dead died (its session ended)",
+		"--partition t/0":                        "a claimed t:0 a joined",
+		"--partition t/1-0":                      "a claimed t:0 a joined",
+		"--limit 1":                              "a claimed t:1 dead died (its session ended)",
+		"--since 40m":                            ended + "|a claimed t:1 dead died (its session ended)",
+		"--partition 0":                          "a claimed t:0 a joined",
+		"--topic t-0":                            "a claimed t:0 a joined",
+		"--since 2020-01-01T00:00:00Z --limit 2": ended + "|a claimed t:1 dead died (its session ended)",
 	} {
 		if got := strings.Join(lines(strings.Fields(args)...), "|"); got != want {
 			t.Errorf("%s:\n%s\nwant\n%s", args, got, want)
@@ -367,7 +368,7 @@ func TestHistory(t *testing.T) {
 	}
 	status, out, _ := s.groups("history", "g", "-o", "json", "--limit", "2")
 	list := parse[[]map[string]any](t, out)
-	if status != 0 || len(list) != 2 || list[0]["time"] != nil || list[0]["action"] != "ended" || list[1]["time"] == nil || list[1]["snapshot"] != 1.0 {
+	if status != 0 || len(list) != 2 || list[0]["time"] != list[1]["time"] || list[0]["action"] != "ended" || list[1]["time"] == nil || list[1]["snapshot"] != 1.0 {
 		t.Error(out)
 	}
 	_, out, _ = s.groups("describe", "g")
@@ -506,7 +507,7 @@ func TestGroupOfConsumers(t *testing.T) {
 	if status != 0 || stderr != "" {
 		t.Fatal(stderr)
 	}
-	for _, want := range []string{`a:1 +claimed +real/0-3 +a:1 joined`, `a:1 +released +\S+ +b:2 joined`, `b:2 +claimed +\S+ +b:2 joined`,
+	for _, want := range []string{`a:1 +claimed +real:0-3 +a:1 joined`, `a:1 +released +\S+ +b:2 joined`, `b:2 +claimed +\S+ +b:2 joined`,
 		`a:1 +released +\S+ +a:1 left`, `b:2 +claimed +\S+ +a:1 left`, `b:2 +released +\S+ +b:2 left`} {
 		if !regexp.MustCompile(want).MatchString(out) {
 			t.Errorf("no %s in\n%s", want, out)

@@ -124,7 +124,7 @@ func TestShareGroupInTheTools(t *testing.T) {
 	poison := c.work(first, 3)
 	c.awaitFrame("offset 1 of orders:0 has had 3 of 5 deliveries, and is held by ", "offset 2 of orders:0 was rejected by ")
 	out := c.want(0, "groups describe jobs", "group jobs, 1 member, share group, stable", "records: 1 in flight, 1 redelivered, 1 dead-lettered",
-		"HOLDER LAG-TIME orders 0 1 4 1 1 1 1 1 ", `first\x1b<b>`, "orders/0-2")
+		"HOLDER LAG-TIME orders 0 1 4 1 1 1 1 1 ", `first\x1b<b>`, "orders:0-2")
 	c.paste(out, "poison wrong wrong")
 	c.paste(c.want(1, "status"), "poison wrong")
 	c.awaitFindings(doctor.CodeRecordFailing, doctor.CodeDeadLetters, doctor.CodeRegistryOpen)

@@ -53,7 +53,7 @@ func replace(s, keep string, escape func(string) string) string {
 	done := 0
 	for i := 0; i < len(s); {
 		r, size := utf8.DecodeRuneInString(s[i:])
-		if r == utf8.RuneError && size == 1 || !unicode.IsGraphic(r) && !strings.ContainsRune(keep, r) {
+		if r == utf8.RuneError && size == 1 || !unicode.IsGraphic(r) && !strings.ContainsRune(keep, r) && !joins(s[:i], r, s[i+size:]) {
 			b.WriteString(s[done:i])
 			b.WriteString(escape(s[i : i+size]))
 			done = i + size
@@ -64,6 +64,23 @@ func replace(s, keep string, escape func(string) string) string {
 		return s
 	}
 	return b.String() + s[done:]
+}
+
+// joins reports whether r is a joiner that changes how its neighbours look, as in Persian, in Indian scripts and in emoji.
+// Between other characters it is invisible, and could make two names look alike.
+func joins(before string, r rune, after string) bool {
+	const nonJoiner, joiner = '\u200c', '\u200d'
+	if r != nonJoiner && r != joiner {
+		return false
+	}
+	a, _ := utf8.DecodeLastRuneInString(before)
+	b, _ := utf8.DecodeRuneInString(after)
+	shaped := func(r rune) bool {
+		return unicode.In(r, unicode.L, unicode.M) && !unicode.In(r, unicode.Latin, unicode.Greek, unicode.Cyrillic, unicode.Han, unicode.Common, unicode.Inherited)
+	}
+	emoji := func(r rune) bool { return r >= 0x2190 && r != utf8.RuneError && unicode.IsSymbol(r) }
+	const asEmoji = '\ufe0f'
+	return shaped(a) && (shaped(b) || unicode.IsMark(a)) || r == joiner && (emoji(a) || a == asEmoji) && emoji(b)
 }
 
 // ProtectCell puts an apostrophe before a CSV cell that a spreadsheet would run as a

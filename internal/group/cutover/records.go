@@ -184,6 +184,9 @@ type Record struct {
 	revision int64 // the etcd revision at which the record's key was last written
 }
 
+// Revision returns the revision at which the record was last written.
+func (r Record) Revision() int64 { return r.revision }
+
 // ParseRecord decodes a group's cut-over record. A missing key, whose revision is 0, means that the old ZooKeeper
 // has the group. A record that cannot be decoded gets an empty State, so the group's members at Muster wait.
 func ParseRecord(kv registry.KV) (Record, error) {

@@ -284,9 +284,9 @@ func (g *Group) Summary() string {
 	var text string
 	switch state := g.Record.State; {
 	case state == Here && g.Report.Members > 0:
-		text = "Muster has the group, but it also has " + g.consumers()
+		text = "the group has left ZooKeeper, but still has " + g.consumers()
 	case state == Here:
-		text = "Muster has the group"
+		text = "the group has left ZooKeeper"
 	case state == Returning:
 		text = "the group is moving back to ZooKeeper"
 	case g.Report.Members > 0:

@@ -32,9 +32,19 @@ func Put(group registry.GroupPaths, rec registry.HistoryRecord, ms int64, number
 // Departure returns the write of the entry which says that a member's session is over. how
 // is one of the events that end a session or a registration.
 func Departure(group registry.GroupPaths, member, how string, at time.Time) registry.Op {
+	return Put(group, departure(member, how), at.UnixMilli(), 0)
+}
+
+// Noticed returns the write of the entry for a death that nobody else has recorded; see registry.HistoryRecord.
+func Noticed(group registry.GroupPaths, member string, at time.Time, late bool) registry.Op {
+	rec := departure(member, Died)
+	rec.Noticed, rec.Late = true, late
+	return Put(group, rec, at.UnixMilli(), 0)
+}
+
+func departure(member, how string) registry.HistoryRecord {
 	// Older readers know no other action, and skip an entry without partitions.
-	return Put(group, registry.HistoryRecord{Member: member, Action: registry.ActionReleased,
-		Reason: Reason("", Of(member, how)), Departure: how}, at.UnixMilli(), 0)
+	return registry.HistoryRecord{Member: member, Action: registry.ActionReleased, Reason: Reason("", Of(member, how)), Departure: how}
 }
 
 // operator is the Member of an order's entry. Older readers need one, and must not take it for a

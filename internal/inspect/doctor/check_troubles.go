@@ -27,6 +27,12 @@ func (r *Report) addTroubles(root registry.Root, troubles []groups.Report) {
 		}
 		telling = slices.DeleteFunc(slices.Clone(telling), func(i int) bool { return !r.Findings[i].IsToldBy(t) })
 		row, _ := problem.OfKind(t.Kind)
+		for _, i := range telling {
+			// A daemon that is away only causes a group's finding. A repair with loss is asked for by its code.
+			if f := &r.Findings[i]; (f.Group == nil) == (t.Group == nil) && (f.Repair == nil || f.Repair.Loses == "") && f.problem == "" {
+				f.problem = problem.NameOf(t.Kind)
+			}
+		}
 		grave := slices.ContainsFunc(telling, func(i int) bool { return r.Findings[i].Severity != Notice })
 		if !grave && !row.Examined {
 			r.Findings = append(r.Findings, findingOf(root, t))

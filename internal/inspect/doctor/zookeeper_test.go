@@ -81,7 +81,7 @@ func TestToolsJudgeZooKeeperMembers(t *testing.T) {
 				if strings.Join(slices.Compact(codes), " ") != c.codes || c.what != "" && !strings.Contains(r.Findings[0].What, c.what) {
 					t.Errorf("findings: %+v", r.Findings)
 				}
-				d, bad, err := groups.Describe(t.Context(), w.st, root, "old", nil, nil)
+				d, bad, err := groups.Describe(t.Context(), w.st, root, "old", nil, nil, groups.Elsewhere{})
 				if err != nil || len(bad) > 0 {
 					t.Fatal(err, bad)
 				}

@@ -59,7 +59,7 @@ func TestManyZooKeeperMembersTakeFewReads(t *testing.T) {
 	for i := range 200 {
 		put(t, st, root.Group("g").ID(fmt.Sprint(i)), registration)
 	}
-	if _, _, err := groups.Describe(t.Context(), st, root, "g", nil, nil); err != nil || st.ranges.Load() > 5 {
+	if _, _, err := groups.Describe(t.Context(), st, root, "g", nil, nil, groups.Elsewhere{}); err != nil || st.ranges.Load() > 5 {
 		t.Errorf("%d reads: %v", st.ranges.Load(), err)
 	}
 }

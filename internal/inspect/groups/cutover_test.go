@@ -118,7 +118,7 @@ func TestCutoverIsHiddenFromALimitedUser(t *testing.T) {
 	full, _ := newCutover(t)
 	put(t, full, root.Group("g").ID("a"), registration)
 	st := withoutCluster{full}
-	if d, _, err := groups.Describe(t.Context(), st, root, "g", nil, nil); err != nil || d.Cutover != nil {
+	if d, _, err := groups.Describe(t.Context(), st, root, "g", nil, nil, groups.Elsewhere{}); err != nil || d.Cutover != nil {
 		t.Errorf("Describe: %+v, %v", d, err)
 	}
 	if v, _, err := groups.Verify(t.Context(), st, root, "g"); err != nil || v.Right {

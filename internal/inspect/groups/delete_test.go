@@ -65,7 +65,7 @@ func TestCase53(t *testing.T) {
 		if _, err := groups.Delete(t.Context(), st, root, name, nil); !errors.Is(err, groups.ErrNotFound) {
 			t.Errorf("%s: %v", name, err)
 		}
-		if _, _, err := groups.Describe(t.Context(), st, root, name, nil, nil); !errors.Is(err, groups.ErrNotFound) {
+		if _, _, err := groups.Describe(t.Context(), st, root, name, nil, nil, groups.Elsewhere{}); !errors.Is(err, groups.ErrNotFound) {
 			t.Errorf("describe %s: %v", name, err)
 		}
 	}
@@ -155,7 +155,7 @@ func TestMisspelledRootIsNoEmptyRegistry(t *testing.T) {
 	errs := map[string]error{}
 	_, errs["Delete"] = groups.Delete(t.Context(), st, wrong, "g", topic)
 	_, _, errs["List"] = summaries(t.Context(), st, wrong)
-	_, _, errs["Describe"] = groups.Describe(t.Context(), st, wrong, "g", nil, nil)
+	_, _, errs["Describe"] = groups.Describe(t.Context(), st, wrong, "g", nil, nil, groups.Elsewhere{})
 	_, _, errs["Verify"] = groups.Verify(t.Context(), st, wrong, "g")
 	for call, err := range errs {
 		if !strings.Contains(fmt.Sprint(err), "misspelled") {

@@ -64,6 +64,11 @@ type Description struct {
 	// Authority says in a few words who has the group. It is empty if that can only be its members: without
 	// a Kafka behind the daemons, or a reader that never registers. An Observer does not set it.
 	Authority string `json:"authority,omitempty"`
+	// RunsAt is the address whose members own the partitions: AtZooKeeper, AtMuster or AtKafka. It is nil if the group
+	// runs nowhere, or if that is unknown. State and Members are always those at Muster. An Observer does not set it.
+	RunsAt *string `json:"runs_at"`
+	// Outside has the members at the other addresses. An Observer does not set it.
+	Outside []Outside `json:"outside,omitempty"`
 
 	users         *authority.Facts   // An Observer does not set it.
 	readers       kafkagroup.Readers // only if a topic is in Kafka
@@ -77,6 +82,7 @@ type Description struct {
 	keyFaults     []keyFault
 	lostLogs      map[string][]int32
 	shorterLogs   map[string]map[int32]int64
+	changedAt     int64     // the revision of its newest entry in the history of the cluster
 	resetAt       time.Time // of the last reset by one of Muster's tools
 }
 
@@ -95,6 +101,7 @@ type Member struct {
 	Owns         int              `json:"owns"` // partitions
 	Due          *int             `json:"due"`  // partitions that are not paused; nil if the group cannot be divided
 
+	PID     int32  `json:"pid,omitempty"`     // of one of Muster's own members, in its pid namespace
 	Address string `json:"address,omitempty"` // at which callers reach it; they replace {partition}
 	// Reserved reports that it has stopped, and that its registration keeps its place.
 	Reserved bool `json:"reserved,omitempty"`
@@ -170,6 +177,10 @@ type Row struct {
 	Share *ShareRow `json:"share,omitempty"`
 	// Position is what ZooKeeper clients get in place of Offset, if it differs. An Observer does not set it.
 	Position *int64 `json:"position,omitempty"`
+	// OwnerAt is AtZooKeeper or AtKafka if Owner reads at that address. Store may then be "zookeeper".
+	OwnerAt string `json:"owner_at,omitempty"`
+	// AlsoOwned has the owners at the addresses at which the group should not run.
+	AlsoOwned []OtherOwner `json:"also_owned,omitempty"`
 
 	interval     time.Duration // between its owner's commits, if that has stated it
 	batchWait    time.Duration // that its owner has stated
@@ -194,16 +205,16 @@ func endsOf(ctx context.Context, logs Logs, partitions []registry.Partition, gro
 	return ends
 }
 
-// Describe reads a group at one revision, and what the topic has of it. logs and topic
+// Describe reads a group at one revision, and what the topic and the other addresses have of it. logs and topic
 // may be nil. Records that cannot be parsed are left out and returned, and so is that the
 // topic did not answer.
-func Describe(ctx context.Context, st registry.Store, root registry.Root, group string, logs Logs, topic Topic) (*Description, []error, error) {
+func Describe(ctx context.Context, st registry.Store, root registry.Root, group string, logs Logs, topic Topic, other Elsewhere) (*Description, []error, error) {
 	// The registry comes first, because a silent broker may use up the caller's time.
 	side, err := cutover.ReadGroup(ctx, st, root, group)
 	if err != nil {
 		return nil, nil, fmt.Errorf("describe group %s: %w", group, err)
 	}
-	kvs, topics, revision, err := listWithTopics(ctx, st, root, group, topic != nil || side != nil)
+	kvs, topics, revision, err := listWithTopics(ctx, st, root, group, topic != nil || side != nil || other.Kafka != nil)
 	if err != nil {
 		return nil, nil, fmt.Errorf("describe group %s: %w", group, err)
 	}
@@ -235,13 +246,15 @@ func Describe(ctx context.Context, st registry.Store, root registry.Root, group 
 	}
 	index := keys.IndexTopics(root, topics, nil)
 	l, bad := Read(root, group, revision, kvs, TopicIndex{index}, answer)
+	outside := other.ask(ctx, side)
 	switch {
-	case len(kvs) > 0 || len(at.inTopic)+len(at.pending) > 0 || l.kind.IsKafka() || side.Reported():
-	case index.AnyInKafka && isAwaited(ctx, topic, group):
+	case len(kvs) > 0 || len(at.inTopic)+len(at.pending) > 0 || l.kind.IsKafka() || side.Reported() || outside.knowsGroup():
 	case at.topicErr != nil:
 		return nil, nil, fmt.Errorf("group %s is not in the registry, and its %w", group, at.topicErr)
+	case outside.doubt() != "":
+		return nil, nil, fmt.Errorf("group %s is not at Muster%s", group, outside.doubt())
 	default:
-		return nil, nil, fmt.Errorf("describe group %s: %w: %s%s", group, ErrNotFound, group, side.Absence())
+		return nil, nil, fmt.Errorf("describe group %s: %w: %s", group, ErrNotFound, group)
 	}
 	at.inRegistry = l.keys.Offsets
 	if at.topicErr != nil {
@@ -252,6 +265,7 @@ func Describe(ctx context.Context, st registry.Store, root registry.Root, group 
 			at.positioned = append(at.positioned, p)
 		}
 	}
+	at.positioned = append(at.positioned, outside.partitions(index.Logs)...)
 	d := l.describe(index, at)
 	d.setCutover(side)
 	d.setUnregistered(unregistered)
@@ -259,9 +273,22 @@ func Describe(ctx context.Context, st registry.Store, root registry.Root, group 
 		d.IdleButForSticky = l.picture.idleButForSticky()
 	}
 	if users := l.keys.Authority(group, side, unregistered); index.AnyInKafka || side != nil || users.Reader != "" {
+		if outside.zooKeeper == nil && other.ZooKeeper != nil && d.State != StateWaiting { // it does not know the group
+			users.InZooKeeper = false
+		}
 		d.users, d.Authority = &users, users.Summary()
 	}
+	inZooKeeper := outside.zooKeeper != nil && side.OffsetsThere()
+	if readsAtKafka := outside.hold != nil && outside.hold.Taken(); inZooKeeper && (!readsAtKafka || len(outside.zooKeeper.Members) > 0) {
+		d.setOldOffsets(outside.zooKeeper)
+	}
 	d.setEnds(index, endsOf(ctx, logs, d.withLogs(index), &at), at.pending)
+	if outside.hold != nil {
+		d.SetHold(*outside.hold)
+	}
+	if other.ZooKeeper != nil || other.Kafka != nil {
+		d.setOutsiders(outside, inZooKeeper)
+	}
 	return d, bad, nil
 }
 
@@ -398,6 +425,9 @@ func (d *describer) members() []Member {
 			Strategy: info.Strategies, Lease: registry.LeaseText(rec.Lease), Owns: owns[info.ID], ZooKeeperClient: d.picture.clients[info.ID]}
 		m.Address, m.Reserved, m.Drained = rec.Address, rec.Reserved != "", rec.Drained != nil
 		m.Stopping = rec.Stopping
+		if !m.Reserved { // that process has ended
+			m.PID = rec.PID
+		}
 		if m.Subscription == nil {
 			m.Subscription = map[string]int32{}
 		}

@@ -39,7 +39,7 @@ func TestConsumerGroupInTrouble(t *testing.T) {
 		Consumer: true, State: groupapi.StateAssigning, Reason: "c left", Problem: "too large", Members: []groupapi.ClassicMember{
 			{ID: "a", Topics: []string{"t"}, Assigned: list(0, 1, 2), Target: list(0, 1), Revoking: list(1, 2), Since: time.Unix(1, 0)},
 			{ID: "b", Topics: []string{"t"}, Assigned: list(0), UsesClassic: true, Since: time.Unix(1, 0)},
-		}}})
+		}}}, groups.Elsewhere{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -87,7 +87,7 @@ func TestDescribeShowsTheStoreThatCounts(t *testing.T) {
 		if c.member != "" {
 			s.put(s.paths.Storage("a"), `{"version":1,"offsets":"`+c.member+`"}`, s.leases["a"])
 		}
-		d, _, err := groups.Describe(t.Context(), s.st, root, "g", fixedEnds{0: 100}, fixedTopic{offsets: c.inTopic})
+		d, _, err := groups.Describe(t.Context(), s.st, root, "g", fixedEnds{0: 100}, fixedTopic{offsets: c.inTopic}, groups.Elsewhere{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -137,7 +137,7 @@ func TestRegistryCommitsCountAfterAClassicGroup(t *testing.T) {
 	s.topic("t", 1)
 	s.put(s.paths.Migration(), `{"version":1,"phase":"topic","automatic":true}`, 0)
 	s.put(s.paths.Offset(partition("t", 0)), "9", 0)
-	d, _, err := groups.Describe(t.Context(), s.st, root, "g", nil, fixedTopic{offsets: map[int32]int64{0: 5}})
+	d, _, err := groups.Describe(t.Context(), s.st, root, "g", nil, fixedTopic{offsets: map[int32]int64{0: 5}}, groups.Elsewhere{})
 	if err != nil || *d.Partitions[0].Offset != 9 {
 		t.Errorf("want offset 9: %+v, %v", d, err)
 	}

@@ -13,6 +13,7 @@
 //
 //	picture.go, standing.go  who owns each partition, and whether that is right
 //	describe*.go, layout.go  one look at a group, with its offsets and lag
+//	elsewhere.go             its owners in the old ZooKeeper and at Kafka
 //	facts.go, list.go        the summary that tools, metrics and the page share
 //	history*.go, moves*.go   why partitions moved
 //	plan*.go, verify.go      what would move, and whether the group has settled

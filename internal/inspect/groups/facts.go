@@ -61,6 +61,9 @@ type Facts struct {
 func (d *Description) Facts() *Facts {
 	f := &Facts{Group: d.Group, Kind: d.Kind, State: d.State, Members: len(d.Members), Topics: []TopicLag{}, LastMove: d.LastMove,
 		Migration: d.Migration, Progress: Progress{Stalls: []Stall{}}, Troubles: []Trouble{}, LostLogs: d.lostLogs, ShorterLogs: d.shorterLogs, Description: d}
+	if o := d.Readers(); o != nil {
+		f.LastCommit = o.LastCommit
+	}
 	setAside := 0
 	for i := range d.Partitions {
 		r := &d.Partitions[i]
@@ -123,6 +126,9 @@ func (f *Facts) Adopt(observed *Facts) {
 		return
 	}
 	seen := f.Troubles
+	if d := f.Description; d != nil && d.RunsInZooKeeper() { // the Observer follows the offsets at Muster, which stand still
+		observed = &Facts{Progress: f.Progress, Troubles: observed.Troubles, WaitsFor: observed.WaitsFor}
+	}
 	f.Progress, f.Troubles, f.WaitsFor = observed.Progress, observed.Troubles, observed.WaitsFor
 	// What this look contradicts is outdated. A broker that has not answered contradicts nothing.
 	f.Stalls = slices.DeleteFunc(slices.Clone(f.Stalls), func(s Stall) bool {

@@ -47,7 +47,7 @@ func TestCase07(t *testing.T) {
 	for n, owner := range []string{first + "-0", first + "-1", second, "ghost-host-9"} {
 		put(t, st, fmt.Sprintf("/consumers/g/owners/t/1-%d", n), owner)
 	}
-	d, bad, err := groups.Describe(t.Context(), st, root, "g", nil, nil)
+	d, bad, err := groups.Describe(t.Context(), st, root, "g", nil, nil, groups.Elsewhere{})
 	if err != nil || len(bad) != 0 {
 		t.Fatal(err, bad)
 	}
@@ -81,7 +81,7 @@ func TestDescribeShowsWhatIsKnownAndNull(t *testing.T) {
 	put(t, st, "/consumers/g/offsets/t/2-1", "120")
 	put(t, st, "/consumers/g/offsets/gone/1-0", "9")
 	put(t, st, "/consumers/g/offsets/t/odd", "9")
-	d, bad, err := groups.Describe(t.Context(), st, root, "g", fixedEnds{0: 100, 1: 100}, nil)
+	d, bad, err := groups.Describe(t.Context(), st, root, "g", fixedEnds{0: 100, 1: 100}, nil, groups.Elsewhere{})
 	if err != nil || len(bad) != 2 {
 		t.Fatal(err, bad)
 	}
@@ -97,7 +97,7 @@ func TestDescribeShowsWhatIsKnownAndNull(t *testing.T) {
 			t.Errorf("row %d: %s", i, got)
 		}
 	}
-	if _, _, err := groups.Describe(t.Context(), st, root, "nosuch", nil, nil); !errors.Is(err, groups.ErrNotFound) {
+	if _, _, err := groups.Describe(t.Context(), st, root, "nosuch", nil, nil, groups.Elsewhere{}); !errors.Is(err, groups.ErrNotFound) {
 		t.Errorf("unknown group: %v", err)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/placement"
@@ -23,18 +24,26 @@ const ActionEnded = "ended"
 // and its Member caused the rebalance. In a consumer group it is a new target, with Moves.
 const ActionRebalanced = "rebalanced"
 
+// ActionMoved is the action of an Entry for a change of sides in a cut-over, which concerns all partitions.
+const ActionMoved = "moved"
+
 // Entry is what one transaction did to the owners of a group, and why; or with
 // ActionEnded what follows from those around it. Consecutive transactions of a ZooKeeper
 // member make one Entry, with the revision and time of the first.
 type Entry struct {
 	Revision   int64           `json:"revision"` // of the transaction; with ActionEnded: by then it was over
-	Time       *time.Time      `json:"time"`     // by the clock of the member that wrote it; with ActionEnded nil unless somebody recorded the end
+	Time       *time.Time      `json:"time"`     // by the clock of its writer; with ActionEnded, when somebody noticed the end
 	Member     string          `json:"member"`
 	Action     string          `json:"action"`
 	Partitions []PartitionName `json:"partitions"`
 	Reason     *string         `json:"reason"`
 	Strategy   *string         `json:"strategy"`
 	Snapshot   *int64          `json:"snapshot"` // revision of what the member decided by
+
+	// AtLatest means that nobody was watching, so that it may have happened long before Time.
+	AtLatest bool `json:"at_latest,omitempty"`
+	// After is the time of the entry before, if Time is nil.
+	After *time.Time `json:"after,omitempty"`
 
 	// With ActionRebalanced: the new generation or assignment epoch, and its size.
 	Generation *int32 `json:"generation,omitempty"`
@@ -57,6 +66,8 @@ type Entry struct {
 
 	departure string                  // of the record
 	drain     string                  // in place of departure, if only the registration has ended: history.Drained or Undrained
+	inferred  bool                    // Time is that of the next entry
+	prompt    bool                    // with ActionEnded: the next entry is a reaction to it
 	single    bool                    // it comes from one request of a ZooKeeper member
 	standIn   bool                    // the coordinator wrote it for a Kafka client
 	record    *registry.HistoryRecord // with ActionRebalanced: what the coordinator wrote
@@ -89,10 +100,10 @@ func (n PartitionName) partition() registry.Partition {
 
 // HistoryFilter selects entries.
 type HistoryFilter struct {
-	Topic     string // empty is all
-	Partition *int32 // of Topic; nil is all
-	Since     time.Time
-	Limit     int // the newest so many; 0 is all
+	// Only has sorted partitions by topic, and none for a whole topic. Nil selects all.
+	Only  map[string][]int32
+	Since time.Time
+	Limit int // the newest so many; 0 is all
 }
 
 // History returns what the registry has kept of who owned what, and why it moved,
@@ -102,22 +113,61 @@ func History(ctx context.Context, st registry.Store, root registry.Root, group s
 	if err != nil {
 		return nil, nil, fmt.Errorf("history of group %s: %w", group, err)
 	}
-	if len(kvs) == 0 {
+	moves, err := cutover.ReadHandovers(ctx, st, root, group)
+	if err != nil {
+		return nil, nil, fmt.Errorf("history of group %s: %w", group, err)
+	}
+	if len(kvs)+len(moves) == 0 {
 		return nil, nil, fmt.Errorf("%w: %s", ErrNotFound, group)
 	}
-	g := keys.Parse(root, group, kvs)
-	past, bad := readPast(g)
-	return f.of(past.told(revision, readPresent(g))), bad, nil
+	entries, bad := readHistory(keys.Parse(root, group, kvs), revision, moves)
+	return f.of(entries), bad, nil
 }
 
+// readHistory returns the entries with their times, and with the group's changes of sides in a cut-over.
+func readHistory(g *keys.Group, revision int64, moves []cutover.Handover) ([]Entry, []error) {
+	past, bad := readPast(g)
+	entries := past.told(revision, readPresent(g))
+	for _, h := range moves {
+		entries = append(entries, plainEntry(h.Revision, unlessZero(h.Time), ActionMoved, h.Summary()))
+	}
+	if len(moves) > 0 {
+		slices.SortStableFunc(entries, byRevision)
+	}
+	dateEntries(entries)
+	return entries, bad
+}
+
+func byRevision(a, b Entry) int { return cmp.Compare(a.Revision, b.Revision) }
+
+// dateEntries gives an entry that nobody wrote the time of the next one. Those at the end get a lower bound.
+func dateEntries(entries []Entry) {
+	var before *time.Time
+	undated := 0 // the first of them
+	for i := range entries {
+		at := entries[i].Time
+		if at == nil {
+			entries[i].After = before
+			continue
+		}
+		for j := undated; j < i; j++ {
+			e := &entries[j]
+			e.Time, e.After = at, nil
+			e.AtLatest, e.inferred = !e.prompt, true
+		}
+		before, undated = at, i+1
+	}
+}
+
+// of keeps an entry without a time, because it may lie in any period.
 func (f HistoryFilter) of(entries []Entry) []Entry {
 	found := []Entry{}
-	var latest time.Time // an entry that nobody wrote has the time of the one before
 	for _, e := range entries {
-		if e.Time != nil {
-			latest = *e.Time
+		if e.Time != nil && e.Time.Before(f.Since) {
+			continue
 		}
-		if latest.Before(f.Since) {
+		if f.Only == nil {
+			found = append(found, e)
 			continue
 		}
 		e.Partitions = slices.DeleteFunc(slices.Clone(e.Partitions), func(p PartitionName) bool {
@@ -127,19 +177,20 @@ func (f HistoryFilter) of(entries []Entry) []Entry {
 		// A rebalance may have moved any partition, unless it lists all its moves. That of
 		// the last member's departure lists none.
 		uncertain := e.Action == ActionRebalanced && (e.Moved == nil || e.Omitted > 0 || *e.Members == 0)
-		if f.Topic == "" || len(e.Partitions)+len(e.Moves) > 0 || uncertain || f.concerns(e.Order) {
+		if len(e.Partitions)+len(e.Moves) > 0 || uncertain || e.Action == ActionMoved || f.concerns(e.Order) {
 			found = append(found, e)
 		}
 	}
-	found = mergeSingles(found)
-	if f.Limit > 0 && len(found) > f.Limit {
-		found = found[len(found)-f.Limit:]
-	}
-	return found
+	return newest(mergeSingles(found), f.Limit)
 }
 
+// newest returns the last entries of a list, or all if limit is 0.
+func newest[E any](list []E, limit int) []E { return list[max(len(list)-cmp.Or(limit, len(list)), 0):] }
+
 func (f HistoryFilter) excludes(topic string, number int32) bool {
-	return f.Topic != "" && (topic != f.Topic || f.Partition != nil && number != *f.Partition)
+	numbers, selected := f.Only[topic]
+	_, listed := slices.BinarySearch(numbers, number)
+	return !selected || len(numbers) > 0 && !listed
 }
 
 // concerns reports whether an order, which may be nil, pauses or resumes a selected partition.
@@ -150,8 +201,10 @@ func (f HistoryFilter) concerns(o *registry.HistoryOrder) bool {
 	abridged := strings.Contains(o.Subject, " more") // the rest may have the partition
 	for scope := range strings.FieldsSeq(o.Subject) {
 		topic, numbers, _ := strings.Cut(strings.TrimSuffix(scope, ","), ":")
-		whole := numbers == "" || f.Partition == nil || abridged
-		if topic == f.Topic && (whole || slices.Contains(strings.Split(numbers, ","), fmt.Sprint(*f.Partition))) {
+		wanted, selected := f.Only[topic]
+		whole := numbers == "" || len(wanted) == 0 || abridged
+		listed := func(n int32) bool { return slices.Contains(strings.Split(numbers, ","), fmt.Sprint(n)) }
+		if selected && (whole || slices.ContainsFunc(wanted, listed)) {
 			return true
 		}
 	}
@@ -180,7 +233,7 @@ func readPast(g *keys.Group) (past, []error) {
 		}
 		list = append(list, e)
 	}
-	slices.SortStableFunc(list, func(a, b Entry) int { return cmp.Compare(a.Revision, b.Revision) })
+	slices.SortStableFunc(list, byRevision)
 	return foldRestarts(list), bad
 }
 
@@ -191,7 +244,7 @@ func readEntry(paths registry.GroupPaths, kv registry.KV) (Entry, error) {
 	}
 	e := Entry{Revision: kv.CreateRevision, Member: rec.Member, Action: rec.Action, Partitions: []PartitionName{},
 		single: rec.ZooKeeper, standIn: rec.StandIn, departure: rec.Departure}
-	e.Time = millis.Parse(rec.Time)
+	e.Time, e.AtLatest = millis.Parse(rec.Time), rec.Late
 	if o := rec.Order; o != nil {
 		e.Member, e.Action, e.Order, e.Reason, e.departure = "", o.Event, o, new(history.FormatOrder(*o)), ""
 		return e, nil

@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -39,7 +40,7 @@ func (x *explainer) add(e Entry, n notes, now present) {
 	for i, l := range n.gone {
 		if l != nil && l.fate != history.Gone {
 			n.causes[i].Event = history.AfterGone(l.fate)
-			x.endLife(l, e.Revision)
+			x.endLife(l, e.Revision, true)
 		}
 		if c := &n.causes[i]; c.Event == history.Left && c.Member == e.Member && n.life.fate == history.Reserved {
 			c.Event = history.Reserved
@@ -70,7 +71,7 @@ func (x *explainer) add(e Entry, n notes, now present) {
 		x.list = append(x.list, e)
 	}
 	if e.departure != "" {
-		x.endLife(n.life, e.Revision)
+		x.endLife(n.life, e.Revision, false)
 	}
 }
 
@@ -82,8 +83,9 @@ func (x *explainer) free(p registry.Partition, why []history.Cause) {
 	x.freed[p] = why
 }
 
-// endLife adds the one row for the end of a session, unless its releases have said it all.
-func (x *explainer) endLife(l *life, revision int64) {
+// endLife adds the one row for the end of a session, unless its releases have said it all. prompt means that
+// the entry at that revision reacts to the end.
+func (x *explainer) endLife(l *life, revision int64, prompt bool) {
 	if l.ended {
 		return
 	}
@@ -94,9 +96,10 @@ func (x *explainer) endLife(l *life, revision int64) {
 		return
 	}
 	e := x.ending(l, revision, slices.Collect(maps.Keys(l.told)), why)
+	e.prompt = prompt
 	// A member that stood still may notice its loss long after the takeover.
-	if l.departure != nil && (l.fate != history.LostSession || l.departure.Revision <= revision) {
-		e.Time = l.departure.Time
+	if first := cmp.Or(l.noticed, l.departure); first != nil && (first.departure != history.LostSession || first.Revision <= revision) {
+		e.Time, e.AtLatest = first.Time, first.AtLatest
 	}
 	if len(e.Partitions) == 0 && !died {
 		e.Action = registry.ActionReleased
@@ -114,7 +117,7 @@ func (x *explainer) endOverwritten(e Entry, n notes) {
 	}
 	for _, l := range inOrder(lost) {
 		if l.fate != history.Gone && l.lastWrite < e.Revision {
-			x.endLife(l, e.Revision)
+			x.endLife(l, e.Revision, false)
 			continue
 		}
 		why := n.causes // such as a topic that was deleted
@@ -135,7 +138,7 @@ func (x *explainer) endMissing(revision int64, now present) {
 	}
 	for _, l := range inOrder(lost) {
 		if l.fate != history.Gone && !l.ended {
-			x.endLife(l, revision)
+			x.endLife(l, revision, false)
 		} else {
 			x.list = append(x.list, x.ending(l, revision, lost[l], lostKey(l)))
 		}

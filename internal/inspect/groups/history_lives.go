@@ -34,9 +34,10 @@ type life struct {
 	fate string
 
 	departure *Entry
-	lastWrite int64 // revision of its last claim or release
-	seenAt    int64 // snapshot of the entry that shows its beginning, or 0
-	endedBy   int64 // revision of the first sign that it is over
+	noticed   *Entry // a daemon's record of its death, which a later departure may explain
+	lastWrite int64  // revision of its last claim or release
+	seenAt    int64  // snapshot of the entry that shows its beginning, or 0
+	endedBy   int64  // revision of the first sign that it is over
 	holds     int
 	leaving   bool // it has released partitions in order to leave
 	lost      bool // an owner key has vanished since its last write
@@ -202,6 +203,9 @@ func (s *sessionFinder) read(e *Entry) (n notes) {
 		n.life.drainUntil = *e.Snapshot
 	}
 	if e.departure != "" {
+		if e.written != nil && e.written.Noticed {
+			n.life.noticed = e
+		}
 		n.life.departure = e
 		n.life.noteEnd(e.Revision)
 	}
@@ -211,6 +215,9 @@ func (s *sessionFinder) read(e *Entry) (n notes) {
 // writer returns the life that an entry belongs to.
 func (s *sessionFinder) writer(e *Entry, causes []history.Cause) *life {
 	l := s.lifeOf(e.Member)
+	if l.noticed != nil && l.noticed == l.departure && slices.ContainsFunc(history.Of(e.Member, e.departure), history.IsDeath) && len(e.Partitions) == 0 {
+		return l // the member, or whoever watched it, knows more about the same end
+	}
 	again := l.departure != nil || l.died && (e.departure == "" || e.departure == history.Left)
 	if e.Action == registry.ActionClaimed {
 		holdsIt := func(name PartitionName) bool { return s.holders[name.partition()].life == l }

@@ -1,7 +1,6 @@
 package groups
 
 import (
-	"context"
 	"fmt"
 	"strings"
 
@@ -23,7 +22,11 @@ type InKafka struct {
 
 	conflict kafkagroup.Conflict
 	why      string
+	members  int
 }
+
+// Members counts the clients that read at Kafka, of which Clients has only the first.
+func (k *InKafka) Members() int { return max(k.members, len(k.Clients)) }
 
 // KafkaClient is a member of the group in Kafka, other than the holder.
 type KafkaClient struct {
@@ -32,18 +35,9 @@ type KafkaClient struct {
 	Host     string `json:"host"`
 }
 
-// isAwaited reports whether clients wait for the hold of a group, which may be its only trace.
-func isAwaited(ctx context.Context, topic Topic, group string) bool {
-	if topic == nil {
-		return false
-	}
-	holds, _ := topic.Holds(ctx, group) // the caller has asked the same coordinator, and reports its failure
-	return len(holds[group].Waiting) > 0
-}
-
 // SetHold sets d.InKafka from the result of [groupapi.Client.Holds].
 func (d *Description) SetHold(h groupapi.Hold) {
-	k := &InKafka{Known: h.Known, Clients: []KafkaClient{}, Error: unlessZero(h.Problem)}
+	k := &InKafka{Known: h.Known, Clients: []KafkaClient{}, Error: unlessZero(h.Problem), members: len(h.Group.Members)}
 	if h.Held {
 		k.Holder = &h.Holder
 	}

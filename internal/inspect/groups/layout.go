@@ -29,6 +29,7 @@ type Layout struct {
 	members []groupapi.ClassicMember        // at its coordinator
 	picture *Picture
 	moves   []GroupMove
+	deaths  deaths
 	bad     []error // of the keys that decide who owns what
 
 	subscribed map[string]bool // nil without members, or if their topics are unknown
@@ -55,7 +56,7 @@ type positions struct {
 	pending    groupapi.Pending
 	shares     map[registry.TopicPartition]groupapi.SharePartition
 	topicErr   error                // why inTopic or shares is unknown
-	positioned []registry.Partition // where a ZooKeeper client has its own position
+	positioned []registry.Partition // that need a row without an offset, as where a ZooKeeper client has its own position
 }
 
 // Read lays out a group of any kind and judges each of its partitions. It does no I/O.
@@ -73,7 +74,8 @@ func (pr *Painter) read(revision int64, kvs []registry.KV, topics *keys.Topics, 
 	l.picture, l.bad = pr.paint(revision, g, topics.UsedBy(g))
 	d := describer{picture: l.picture, rows: map[registry.Partition]*Row{}, shared: map[registry.Partition][]string{}}
 	history, bad := readPast(g)
-	told := history.told(revision, readPresent(g))
+	present := readPresent(g)
+	told := history.told(revision, present)
 	if l.kind.IsKafka() {
 		l.Description, bad = *d.readKafka(l.kind, answer, topics), nil // its rows do not use the history
 	} else {
@@ -88,6 +90,11 @@ func (pr *Painter) read(revision int64, kvs []registry.KV, topics *keys.Topics, 
 	l.Missing, l.Waiting = d.missing, []string{}
 	for _, m := range l.Missing {
 		l.Waiting = append(l.Waiting, m.Text)
+	}
+	l.deaths = findDeaths(told, g.History, present)
+	l.changedAt = max(g.LastReset.ModRevision, g.Migration.ModRevision)
+	if len(told) > 0 {
+		l.changedAt = max(l.changedAt, told[len(told)-1].Revision)
 	}
 	l.moves, g.History = MovesOf(HistoryFilter{}.of(told)), nil
 	if n := len(l.moves); n > 0 {

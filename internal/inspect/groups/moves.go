@@ -35,7 +35,7 @@ type Handover struct {
 // MovesOf condenses a group's whole History into moves, oldest first.
 func MovesOf(history []Entry) []GroupMove {
 	moves := []GroupMove{}
-	if isOrder := func(e Entry) bool { return e.Order != nil }; slices.ContainsFunc(history, isOrder) {
+	if isOrder := func(e Entry) bool { return e.Order != nil || e.Action == ActionMoved }; slices.ContainsFunc(history, isOrder) {
 		history = slices.DeleteFunc(slices.Clone(history), isOrder) // the entries of the members have their effects
 	}
 	for len(history) > 0 {

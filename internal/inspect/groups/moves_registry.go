@@ -65,6 +65,9 @@ type mover struct {
 }
 
 func (m *mover) add(e Entry) {
+	if e.inferred { // the partitions have paused for an unknown time
+		e.Time = nil
+	}
 	move := m.moveOf(e)
 	if e.Time != nil {
 		// Nobody records when a lease expires. The next entry is the closest to it.

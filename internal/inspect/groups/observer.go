@@ -24,7 +24,7 @@ import (
 //
 // What a daemon has observed is in its memory. After a restart it needs up to 90 s to find a stall
 // again, unless the member has stated longer delays, and "since" starts anew. It also forgets the jobs
-// that commit to the registry, and which topics a stopped group read last.
+// that commit to the registry, and which topics a stopped group read last. The time of a death is in the history.
 //
 // A daemon that has not read a group's change within 6 s is behind. It then reports that, and none
 // of that group's troubles, which may have ended.
@@ -50,6 +50,8 @@ type ObserverOptions struct {
 	Dialer groupapi.Dialer
 	// AllOrNothing makes the Observer rest, and free its memory, while the groups exceed its limits.
 	AllOrNothing bool
+	// RecordDeaths lets the Observer write the time of a death that nobody else records to the group's history.
+	RecordDeaths bool
 	// Ignore, if not nil, matches the groups that never have Troubles.
 	Ignore *regexp.Regexp
 	Logger *slog.Logger // nil discards

@@ -2,6 +2,8 @@ package groups
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"reflect"
 	"sync"
 	"time"
@@ -89,6 +91,9 @@ func askAll(ctx context.Context, e examiner, brokers map[int32]registry.BrokerRe
 	for id, rec := range brokers {
 		work.Go(func() {
 			report, err := e.Ask(ctx, id, rec)
+			if errors.Is(err, context.DeadlineExceeded) {
+				err = fmt.Errorf("no answer from %s within %s", rec.Address(), checkupLimit)
+			}
 			mu.Lock()
 			defer mu.Unlock()
 			answers[id] = checked{report, err, rec.Timestamp}

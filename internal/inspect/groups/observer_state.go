@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"reflect"
@@ -51,13 +52,14 @@ type observerState struct {
 	estate       cutover.Estate
 	coordinator  func(group string) int32
 
-	groups       map[string]*observed
-	changed      map[string]*observed // whose keys have to be read
-	partitions   int                  // of the groups
-	omitted      map[string]bool      // true for groups with members
-	ignore       *regexp.Regexp       // see ObserverOptions
-	lateEvent    lateEvent            // the latest
-	changesNoted time.Time            // when dateChanges last ran
+	groups        map[string]*observed
+	changed       map[string]*observed // whose keys have to be read
+	partitions    int                  // of the groups
+	omitted       map[string]bool      // true for groups with members
+	ignore        *regexp.Regexp       // see ObserverOptions
+	recordsDeaths bool                 // likewise
+	lateEvent     lateEvent            // the latest
+	changesNoted  time.Time            // when dateChanges last ran
 
 	polling             bool
 	rounds              int // polls of all groups
@@ -114,6 +116,7 @@ type observed struct {
 	unchanged  bool // its offsets in the topic were the same in the last two polls
 
 	progress progress
+	deaths   deaths
 	losses   losses
 	troubles troubles
 	facts    *Facts // nil until it has been read and polled
@@ -213,9 +216,8 @@ func (s *observerState) endRead(now time.Time, g *observed, l *Layout, hasKeys b
 		return
 	}
 	l.moves = slices.Clone(l.moves[max(len(l.moves)-keptMoves, 0):])
-	if g.layout != nil {
-		l.dateMoves(now, g.layout.moves)
-	}
+	g.noteDeaths(now, l.deaths)
+	l.dateMoves(now, cmp.Or(g.layout, &Layout{}).moves)
 	if hasKeys != g.hasKeys {
 		s.mute(g.name, hasKeys)
 		if !hasKeys { // the watch may have omitted a commit since the read
@@ -279,6 +281,9 @@ func (s *observerState) plan(now time.Time, wanted map[string]bool) (_ *poll, ne
 		s.planRest(now, &p.groups[i], g, wanted[g.name])
 		g.urgent = false
 		p.groups[i].askHold = s.planHold(now, p, g, wanted[g.name])
+		if s.recordsDeaths {
+			p.groups[i].deaths = g.planDeaths(now)
+		}
 	}
 	s.planStarts(now, p)
 	s.planLosses(p)

@@ -64,7 +64,7 @@ func TestObserverAgreesWithDescribeAndSurvey(t *testing.T) {
 					t.Fatalf("seed %d: %v, %v; %d groups, want %d", seed, err, latest.Err, len(latest.Groups), len(surveyed))
 				}
 				for _, s := range surveyed {
-					d, _, _ := groups.Describe(t.Context(), st, root, s.Facts.Group, nil, nil)
+					d, _, _ := groups.Describe(t.Context(), st, root, s.Facts.Group, nil, nil, groups.Elsewhere{})
 					want, listed, got := timeless(d), timeless(s.Facts.Description), timeless(o.Current(t.Context(), d.Group)[0].Description)
 					if got != want || listed != want {
 						t.Fatalf("seed %d:\nobserved %s\n  listed %s\n    want %s", seed, got, listed, want)

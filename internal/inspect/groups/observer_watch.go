@@ -77,7 +77,7 @@ func newWatcher(o *Observer, opts ObserverOptions) *watcher {
 			w.muted.Store(name, nil)
 		}
 	})
-	w.state.ignore = opts.Ignore
+	w.state.ignore, w.state.recordsDeaths = opts.Ignore, opts.RecordDeaths
 	w.log = cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
 	if opts.Filter != nil {
 		w.filtered = opts.Filter(w.keeper())
@@ -209,6 +209,7 @@ func (w *watcher) poll(ctx context.Context, p *poll, to chan<- *poll) {
 	if p.all && p.crowded { // deletions of groups that are not followed go unnoticed
 		p.names, _, _ = w.listNames(ctx)
 	}
+	w.recordDeaths(ctx, p)
 	w.poller.run(ctx, p)
 }
 

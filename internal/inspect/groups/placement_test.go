@@ -274,7 +274,7 @@ func TestHistoryOfAPartitionHasItsPauses(t *testing.T) {
 	for _, op := range ops { // they have one time, and must not overwrite each other
 		p.write(op)
 	}
-	p.tells(groups.HistoryFilter{Topic: "t", Partition: new(int32(0))}, `
+	p.tells(groups.HistoryFilter{Only: map[string][]int32{"t": {0}}}, `
 		a claimed: a joined
 		paused: t:0,7 paused by ops
 		paused: t paused by ops

@@ -104,7 +104,7 @@ func (s *stage) dies(id string) {
 
 func (s *stage) describe() *groups.Description {
 	s.t.Helper()
-	d, bad, err := groups.Describe(s.t.Context(), s.st, root, "g", nil, nil)
+	d, bad, err := groups.Describe(s.t.Context(), s.st, root, "g", nil, nil, groups.Elsewhere{})
 	if err != nil || len(bad) > 0 {
 		s.t.Fatal(err, bad)
 	}
@@ -281,8 +281,8 @@ a claimed [{t 2 1}] b died (its session ended)`
 		want string
 	}{
 		{groups.HistoryFilter{}, all},
-		{groups.HistoryFilter{Topic: "u"}, ""},
-		{groups.HistoryFilter{Topic: "t", Partition: &two}, strings.Join(lines[3:], "\n")},
+		{groups.HistoryFilter{Only: map[string][]int32{"u": nil}}, ""},
+		{groups.HistoryFilter{Only: map[string][]int32{"t": {two}}}, strings.Join(lines[3:], "\n")},
 		{groups.HistoryFilter{Limit: 1}, lines[5]},
 		{groups.HistoryFilter{Since: at(4)}, strings.Join(lines[3:], "\n")},
 	} {

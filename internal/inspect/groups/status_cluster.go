@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/kafka/checkup"
+	"github.com/muster-io/muster/internal/kafka/millis"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -53,6 +54,44 @@ type clusterStatus struct {
 	daemons  []Daemon
 	troubles []Report
 	quorum   *Quorum // nil if it is unknown
+	checkups []Checkup
+}
+
+// DaemonUnasked is the state in a Checkup before a registered daemon's first answer.
+const DaemonUnasked = "unasked"
+
+// A Checkup is the state of a daemon at the latest question. Unlike a Daemon, it waits for no delay. It does not need etcd.
+type Checkup struct {
+	Broker     int32
+	State      string // DaemonUp, DaemonSilent, DaemonDown or DaemonUnasked
+	Why        string // it is silent
+	NoKafka    string // why it does not reach Kafka
+	Address    string // empty if it is unknown
+	Registered time.Time
+}
+
+// Checkups returns one for each daemon that the cluster should have, by id. The caller must not change them.
+func (o *Observation) Checkups() []Checkup { return o.cluster.checkups }
+
+// ClusterTroubles returns the troubles of the Status that are no group's, without the groups that they affect.
+func (o *Observation) ClusterTroubles() []Report { return o.cluster.troubles }
+
+func (h *health) checkup(id int32) Checkup {
+	c := Checkup{Broker: id, State: DaemonUp}
+	if rec, registered := h.daemons.Registered[id]; registered {
+		c.Address, c.Registered = rec.Address(), *cmp.Or(millis.Parse(rec.Timestamp), &time.Time{})
+	}
+	switch a, known := h.answer(id); {
+	case h.daemons.Expected[id].Down:
+		c.State = DaemonDown
+	case !known:
+		c.State = DaemonUnasked
+	case a.err != nil:
+		c.State, c.Why = DaemonSilent, a.err.Error()
+	default:
+		c.NoKafka = a.Kafka
+	}
+	return c
 }
 
 // answer returns the latest answer of a daemon, unless it has registered again since.
@@ -165,7 +204,7 @@ func (h *health) status(now time.Time, o *Observation) (s clusterStatus) {
 		} else if isSilent && (noQuorum || now.Sub(silent) >= TroubleDaemonSilent.row().Delay) {
 			d.State = DaemonSilent
 		}
-		s.daemons = append(s.daemons, d)
+		s.daemons, s.checkups = append(s.daemons, d), append(s.checkups, h.checkup(id))
 	}
 	if noQuorum { // it names the daemons that are away
 		s.troubles = slices.DeleteFunc(s.troubles, func(r Report) bool { return r.Kind == TroubleDaemonDown || r.Kind == TroubleDaemonSilent })

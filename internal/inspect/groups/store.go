@@ -64,11 +64,15 @@ const lagFromRegistry = "; the lag is computed from the registry"
 // the registry, whatever the phase. Where the daemons show no offset in Kafka, the clients have a copy of the registry's.
 func (d *Description) countCommitsAtKafka() {
 	for i := range d.Partitions {
-		if r := &d.Partitions[i]; r.inKafka && r.InTopic != nil {
+		if r := &d.Partitions[i]; r.inKafka && r.InTopic != nil && !equal(r.Store, new(AtZooKeeper)) {
 			r.Offset = r.InTopic
 			r.Store = new(registry.StorageTopic)
 			r.Lag = r.TopicLag
 		}
 	}
-	d.Warnings = slices.DeleteFunc(slices.Clone(d.Warnings), func(text string) bool { return strings.HasSuffix(text, lagFromRegistry) })
+	d.Warnings = d.warningsWithoutForeignCommits()
+}
+
+func (d *Description) warningsWithoutForeignCommits() []string {
+	return slices.DeleteFunc(slices.Clone(d.Warnings), func(text string) bool { return strings.HasSuffix(text, lagFromRegistry) })
 }

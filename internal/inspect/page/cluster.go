@@ -9,30 +9,30 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
-	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/agent"
+	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/inspect/doctor"
 	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/registry"
 )
 
-const (
-	inventoryInterval = 5 * time.Second
-	// doctorInterval is long because the doctor reads the whole registry.
-	doctorInterval = 30 * time.Second
-	// doctorLimit leaves room for the doctor's longest wait, which is 65 s.
-	doctorLimit = 2 * time.Minute
-	maxFindings = 200
-)
+const inventoryInterval = 5 * time.Second
 
-// clusterView shows daemons, topics and the doctor's findings.
-type clusterView struct{ *site }
+// clusterView shows what muster status prints, and the daemons, the members of etcd and the topics.
+type clusterView struct {
+	*site
+	opened, judged time.Time
+	outages        string // when it last judged
+}
 
-func newClusterView(s *site, w *watcher) clusterView {
+func newClusterView(s *site, w *watcher) *clusterView {
 	s.inventory.watch(w)
 	s.doctor.watch(w)
-	return clusterView{s}
+	s.etcd.watch(w)
+	return &clusterView{site: s, opened: time.Now()}
 }
 
 // inventory is the daemons and topics.
@@ -41,19 +41,37 @@ type inventory struct {
 	Problem text  `json:"problem"`
 	Kafka   name  `json:"kafka,omitempty"` // the id of the cluster behind the daemons
 
-	daemons []row
+	daemons []daemonRow
 	topics  []topicRow
+	agents  *int // nil if it is unknown
+	notes   []string
 }
 
 type daemonRow struct {
 	ID      int32  `json:"id"`
 	Address name   `json:"address"`
+	State   string `json:"state"`             // as in a groups.Checkup
 	Trouble text   `json:"trouble"`           // why it does not answer
 	NoKafka text   `json:"noKafka,omitempty"` // why it does not reach Kafka
-	Down    bool   `json:"down,omitempty"`
-	Leads   int    `json:"leads"`
+	Leads   *int   `json:"leads"`
 	Since   int64  `json:"since"`
 	Command string `json:"command"`
+}
+
+// etcdMembers is the result of muster cluster members.
+type etcdMembers struct {
+	Problem text   `json:"problem"`
+	Command string `json:"command"`
+
+	at   time.Time
+	rows []row
+}
+
+type etcdRow struct {
+	Name    name   `json:"name"`
+	Role    string `json:"role"`
+	Peer    text   `json:"peer"`
+	Answers string `json:"answers"`
 }
 
 type topicRow struct {
@@ -67,45 +85,65 @@ type topicRow struct {
 	Command    string  `json:"command"`
 }
 
-// examination is what the doctor said.
-type examination struct {
-	At        int64  `json:"at"`
-	Busy      bool   `json:"busy"` // with the next one
-	Problem   text   `json:"problem"`
-	Keys      int    `json:"keys"`
-	Findings  int    `json:"findings"` // including those beyond maxFindings
-	Healthy   bool   `json:"healthy"`
-	Unsettled int    `json:"unsettled"`
-	Command   string `json:"command"`
-
-	rows []row
-}
-
-// findingRow leaves out the finding's repair on purpose.
-type findingRow struct {
-	Severity doctor.Severity `json:"severity"`
-	Code     doctor.Code     `json:"code"`
-	Path     name            `json:"path"`
-	Group    name            `json:"group"`
-	GroupID  string          `json:"groupId"`
-	What     text            `json:"what"`
-	Means    text            `json:"means"`
-	Do       text            `json:"do"`
-	Command  string          `json:"command"`
-}
-
-func (v clusterView) render(o *groups.Observation, f *frame) {
-	e := orZero(v.doctor.latest.Load())
-	e.Busy, e.Command = v.doctor.busy.Load() || e.At == 0, v.commands.Plain("registry doctor")
-	single(f, "doctor", &e)
-	f.list("findings", e.rows)
-
-	// What an earlier viewer has left behind must not pass for the present.
-	if inv := v.inventory.latest.Load(); inv != nil && f.Now-inv.At <= (inventoryInterval+readLimit).Milliseconds() {
-		single(f, "inventory", inv)
-		f.list("daemons", inv.daemons)
-		f.list("topics", withReaders(inv.topics, o))
+func (v *clusterView) render(o *groups.Observation, f *frame) {
+	// What an earlier viewer has left behind, or a read that hangs, must not pass for the present.
+	const maxAge = inventoryInterval + readLimit
+	inv := orZero(v.inventory.latest.Load())
+	if f.Now-inv.At > maxAge.Milliseconds() {
+		inv = inventory{}
 	}
+	single(f, "inventory", &inv)
+	f.list("daemons", v.daemonRows(inv.daemons, o.Checkups()))
+	f.list("topics", withReaders(inv.topics, o))
+	members := orZero(v.etcd.latest.Load())
+	if f.noQuorum {
+		members = etcdMembers{Problem: "etcd has no leader that this daemon reaches"}
+	} else if time.Since(members.at) > maxAge {
+		members = etcdMembers{}
+	}
+	single(f, "etcd", &members)
+	f.list("etcd-members", members.rows)
+	// Thousands of groups may have findings, so only news of the cluster are judged at once.
+	if outages := outagesOf(o); outages != v.outages || time.Since(v.judged) >= heartbeat/2 {
+		v.outages, v.judged = outages, time.Now()
+		v.renderVerdict(o, inv, f)
+	}
+}
+
+// daemonRows takes the states from the checkups, which are fresher than the inventory and go on without etcd.
+func (s *site) daemonRows(listed []daemonRow, checkups []groups.Checkup) (rows []row) {
+	all := map[int32]daemonRow{}
+	for _, d := range listed {
+		all[d.ID] = d
+	}
+	for _, c := range checkups {
+		d := all[c.Broker]
+		all[c.Broker] = daemonRow{ID: c.Broker, Address: cmp.Or(name(c.Address), d.Address), State: c.State, Trouble: text(c.Why),
+			NoKafka: text(c.NoKafka), Leads: d.Leads, Since: millis(&c.Registered)}
+	}
+	for _, id := range slices.Sorted(maps.Keys(all)) {
+		d, key := all[id], strconv.Itoa(int(id))
+		d.Command = s.commands.On("brokers describe", key)
+		rows = append(rows, row{key, d})
+	}
+	return rows
+}
+
+func (s *site) readEtcdMembers(ctx context.Context) *etcdMembers {
+	m := &etcdMembers{Command: s.commands.Plain("cluster members")}
+	if s.Quorum == nil {
+		return m
+	}
+	ctx, cancel := context.WithTimeout(ctx, readLimit)
+	defer cancel()
+	q, err := s.Quorum(ctx)
+	if m.at, m.Problem = time.Now(), errorText(err); err != nil {
+		return m
+	}
+	for _, e := range daemons.EtcdMembers(q) {
+		m.rows = append(m.rows, row{e.ID, etcdRow{name(cmp.Or(orZero(e.Name), e.ID)), e.Role, text(strings.Join(e.PeerURLs, ", ")), e.AnswersText()}})
+	}
+	return m
 }
 
 // withReaders adds what the groups say of the topics.
@@ -137,16 +175,26 @@ func (s *site) readInventory(ctx context.Context) *inventory {
 	inv := &inventory{}
 	brokers, _, err := doctor.AllBrokers(ctx, s.Dialer, s.Store, s.Root) // the doctor reports unreadable records
 	for _, b := range brokers {
-		id := strconv.Itoa(int(b.ID))
 		kafka := orZero(b.Kafka)
 		inv.Kafka = cmp.Or(inv.Kafka, name(kafka.ClusterID))
 		var address name
 		if b.Host != "" {
 			address = name(net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))))
 		}
-		inv.daemons = append(inv.daemons, row{id, daemonRow{ID: b.ID, Address: address, Down: b.Down,
-			Trouble: text(orZero(b.Trouble)), NoKafka: text(orZero(kafka.Trouble)),
-			Leads: b.Leads, Since: millis(b.Registered), Command: s.commands.On("brokers describe", id)}})
+		d := daemonRow{ID: b.ID, Address: address, State: groups.DaemonUp, NoKafka: text(orZero(kafka.Trouble)), Leads: &b.Leads, Since: millis(b.Registered)}
+		if b.Down {
+			d.State = groups.DaemonDown
+		} else if b.Trouble != nil {
+			d.State, d.Trouble = groups.DaemonSilent, text(*b.Trouble)
+		}
+		inv.daemons = append(inv.daemons, d)
+	}
+	if n, err := agent.Count(ctx, s.Store, s.Root); err == nil {
+		inv.agents = &n
+	}
+	live, _, _ := registry.LiveBrokers(ctx, s.Store, s.Root) // the other reads report errors
+	if mixed := daemons.DescribeVersions(live); mixed != "" {
+		inv.notes = append(inv.notes, mixed)
 	}
 	if err == nil {
 		inv.topics, err = s.readTopics(ctx)
@@ -166,52 +214,14 @@ func (s *site) readTopics(ctx context.Context) ([]topicRow, error) {
 		if !ok || err != nil || rec.Gone != "" {
 			continue
 		}
-		daemons := map[int32]bool{}
+		homes := map[int32]bool{}
 		for _, replicas := range rec.Partitions {
 			for _, id := range replicas {
-				daemons[id] = true
+				homes[id] = true
 			}
 		}
 		rows = append(rows, topicRow{Name: name(topic), Partitions: len(rec.Partitions), NoLog: rec.NoLog, Kafka: rec.Kafka,
-			Daemons: append([]int32{}, slices.Sorted(maps.Keys(daemons))...), Command: s.commands.On("topics describe", topic)})
+			Daemons: append([]int32{}, slices.Sorted(maps.Keys(homes))...), Command: s.commands.On("topics describe", topic)})
 	}
 	return rows, nil
-}
-
-func (s *site) examine(ctx context.Context) *examination {
-	ctx, cancel := context.WithTimeout(ctx, doctorLimit)
-	defer cancel()
-	report, err := (&doctor.Doctor{Store: s.Store, Root: s.Root, Ask: doctor.Network(s.Dialer), Etcd: s.Etcd}).Examine(ctx)
-	if err != nil {
-		return &examination{At: time.Now().UnixMilli(), Problem: errorText(err)}
-	}
-	e := &examination{At: time.Now().UnixMilli(), Keys: report.Keys, Findings: len(report.Findings), Healthy: report.Healthy, Unsettled: report.Unsettled}
-	seen := map[string]int{}
-	for _, f := range report.Findings[:min(len(report.Findings), maxFindings)] {
-		if f.Code == doctor.CodeUnreadableAccess { // the page names no user or ACL, even in the key of a row
-			f.Key, f.What = access.Prefix(""), ""
-		}
-		key := string(f.Code) + url.QueryEscape(f.Key)
-		seen[key]++
-		e.rows = append(e.rows, row{fmt.Sprint(key, "/", seen[key]), s.findingRow(f)})
-	}
-	return e
-}
-
-func (s *site) findingRow(f doctor.Finding) findingRow {
-	r := findingRow{Severity: f.Severity, Code: f.Code, Path: name(f.Key), Group: name(orZero(f.Group)), GroupID: url.QueryEscape(orZero(f.Group)),
-		What: text(s.commands.WithFlagsNote(f.What)), Means: text(f.Means), Do: text(s.commands.WithFlagsNote(f.Do)), Command: s.commands.Plain("registry doctor")}
-	switch f.Code {
-	case doctor.CodeUnreadableRecord, doctor.CodeCountMismatch, doctor.CodeOwnerWithoutMember, doctor.CodeOwnerWithoutLease,
-		doctor.CodeOwnerOfDeletedTopic:
-		// These quote a value that nothing has checked.
-		r.What, r.Command = "", s.commands.On("registry get", f.Key)
-	default:
-		if f.Record != nil {
-			r.Command = s.commands.ShareRecord(*f.Record)
-		} else if f.Group != nil {
-			r.Command = s.commands.On("groups describe", *f.Group)
-		}
-	}
-	return r
 }

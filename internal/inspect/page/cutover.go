@@ -5,6 +5,7 @@ import (
 	"context"
 	"net/url"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/muster-io/muster/internal/group/cutover"
@@ -36,19 +37,33 @@ type estate struct {
 	Problem  text          `json:"problem"`
 	Verdict  text          `json:"verdict"`
 	Released bool          `json:"released"`
-	First    []text        `json:"first"`
-	Unknown  []text        `json:"unknown"`
+	Remarks  []remarkRow   `json:"remarks"`
 	Totals   survey.Totals `json:"totals"`
 	Omitted  int           `json:"omitted"`
 	Command  string        `json:"command"`
 	// TakeIdle is the command that moves the idle groups, if that is a next step.
 	TakeIdle string `json:"takeIdle"`
 
-	rows []row
+	rows, spouts []row
+}
+
+type remarkRow struct {
+	Text  text `json:"text"`
+	Grave bool `json:"grave"`
+}
+
+type spoutRow struct {
+	Path       name         `json:"path"`
+	At         survey.Place `json:"at"`
+	Topology   name         `json:"topology"`
+	Topics     text         `json:"topics"`
+	Partitions int          `json:"partitions"`
+	LastCommit int64        `json:"lastCommit"`
+	Next       text         `json:"next"`
 }
 
 type placeRow struct {
-	ID         string          `json:"id"` // empty unless Muster can show the group
+	ID         string          `json:"id"`
 	Name       name            `json:"name"`
 	At         survey.Place    `json:"at"`
 	Idle       bool            `json:"idle"`
@@ -90,19 +105,26 @@ func (v *cutoverView) render(_ *groups.Observation, f *frame) {
 	v.rendered = e
 	single(f, "estate", e)
 	f.list("places", e.rows)
+	f.list("spouts", e.spouts)
 }
 
 func (s *site) surveyEstate(ctx context.Context) *estate {
 	ctx, cancel := context.WithTimeout(ctx, surveyLimit)
 	defer cancel()
 	r, err := survey.Run(ctx, survey.Options{Store: s.Store, Root: s.Root, Dialer: s.Dialer, ZooKeeperLogin: s.ZooKeeperLogin, IdleAfter: survey.DefaultIdleAfter, Commands: s.commands})
-	e := &estate{At: time.Now().UnixMilli(), Problem: errorText(err), First: []text{}, Unknown: []text{}, Command: s.commands.Plain("cutover status")}
+	e := &estate{At: time.Now().UnixMilli(), Problem: errorText(err), Remarks: []remarkRow{}, Command: s.commands.Plain("cutover status")}
 	if err != nil {
 		return e
 	}
 	e.Verdict, e.Released, e.Totals = text(r.Verdict), r.Released(), r.Totals
-	e.First, e.Unknown = texts(slices.Concat(r.First, r.Warnings)), texts(r.Unknown)
-	if r.Totals.ZooKeeper.Idle > 0 && len(r.First) == 0 {
+	for _, remark := range slices.Concat(r.Reminders(), r.Notes()) {
+		e.Remarks = append(e.Remarks, remarkRow{text(s.commands.WithFlagsNote(remark.Text)), remark.Grave})
+	}
+	for _, sp := range r.Spouts[:min(len(r.Spouts), maxSurveyRows)] {
+		e.spouts = append(e.spouts, row{url.QueryEscape(sp.Path), spoutRow{name(sp.Path), sp.At, name(sp.Topology), text(strings.Join(sp.Topics, ", ")),
+			sp.Partitions, millis(&sp.LastCommit), text(orZero(sp.Next))}})
+	}
+	if r.MayTakeIdle() {
 		e.TakeIdle = s.commands.Plain("cutover take --all-idle")
 	}
 	slices.SortStableFunc(r.Groups, func(a, b survey.Group) int { return cmp.Compare(urgency(&a), urgency(&b)) })
@@ -128,6 +150,7 @@ func urgency(g *survey.Group) int {
 
 func (s *site) placeRow(g survey.Group) placeRow {
 	r := placeRow{
+		ID:         url.QueryEscape(g.Name),
 		Name:       name(g.Name),
 		At:         g.At,
 		Idle:       g.Idle,
@@ -139,9 +162,6 @@ func (s *site) placeRow(g survey.Group) placeRow {
 		Moves:      []sideChangeRow{},
 		Next:       text(s.commands.WithFlagsNote(orZero(g.Next))),
 		Command:    s.commands.On("cutover status", g.Name),
-	}
-	if g.Phase != nil || orZero(g.Muster.Members) > 0 {
-		r.ID = url.QueryEscape(g.Name)
 	}
 	for i, side := range []survey.Side{g.ZooKeeper, g.Muster, g.Kafka} {
 		r.Sides[i] = sideRow{Members: side.Members, Hosts: []name{}, Unregistered: side.Unregistered}

@@ -53,10 +53,10 @@ func TestPageReachesItsDaemonAtTheListener(t *testing.T) {
 	must(t, brokers.Commit(t.Context(), "g", map[registry.TopicPartition]groupapi.Offset{{Topic: "t"}: {}}))
 
 	s := newSite(Sources{Observer: d.Observer(), Store: d.Registry(), Dialer: d.Dialer()})
-	if e := s.examine(t.Context()); e.Keys == 0 || !e.Healthy {
+	if e := s.examine(t.Context()); e.err != nil || e.report.Keys == 0 || !e.report.Healthy {
 		t.Errorf("the doctor reports %+v", e)
 	}
-	if daemons := s.readInventory(t.Context()).daemons; len(daemons) != 1 || daemons[0].value.(daemonRow).Trouble != "" {
+	if daemons := s.readInventory(t.Context()).daemons; len(daemons) != 1 || daemons[0].Trouble != "" {
 		t.Errorf("the daemons are %+v", daemons)
 	}
 	status, err := (&groupView{site: s, group: "g"}).migrationStatus(t.Context())

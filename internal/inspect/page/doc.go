@@ -8,12 +8,12 @@
 // # Addresses
 //
 //   - /: the problems of the cluster and the unhealthy groups, with what, since when and why; below
-//     them all groups, worst first.
-//   - /?filter=pay&sort=lag: the same, filtered by name, topic, state or trend; "sort" is "name",
+//     them the latest entries of "muster groups history", and all groups, worst first.
+//   - /?filter=pay&sort=lag: the same, filtered by a part of a name or a topic, or by a word on the page; "sort" is "name",
 //     "lag", "commit" or "move".
 //   - /?group=shop: one group: members, partitions, moves, who owned what, and the phase and next
 //     step of its migration.
-//   - /?view=cluster: daemons, topics, and the findings of the doctor with what to do.
+//   - /?view=cluster: what "muster status" prints, and the daemons, the members of etcd and the topics.
 //   - /?view=cutover: what "muster cutover status" shows. Its link appears with --zookeeper-from.
 //
 // # Changing the page

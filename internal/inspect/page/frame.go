@@ -27,9 +27,12 @@ type frame struct {
 	Cutover bool                  `json:"cutover,omitempty"`
 	Causes  []causeRow            `json:"causes,omitempty"`
 	Unknown []text                `json:"unknown,omitempty"`
+	Risk    *riskRow              `json:"risk,omitempty"`
 	Lists   map[string]listChange `json:"lists,omitempty"`
 
-	sent map[string]*sentList
+	sent     map[string]*sentList
+	status   groups.Status
+	noQuorum bool
 }
 
 // listChange has the new and the changed rows of a list, by key. It has Order if the keys or

@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/inspect/groups"
@@ -19,8 +20,14 @@ type groupView struct {
 	*site
 	watcher   *watcher
 	group     string
+	observed  *groups.Facts // behind rendered; nil if the Observer does not know the group
 	rendered  *groups.Facts
+	blind     bool             // it was rendered without a quorum
 	migration *poll[migration] // nil until the group has one
+
+	elsewhere      *poll[described] // nil until the group may run at another address
+	wantsElsewhere atomic.Bool
+	described      *described // that was rendered
 }
 
 func newGroupView(s *site, w *watcher, group string) *groupView {
@@ -32,7 +39,8 @@ type groupHead struct {
 	Name     name      `json:"name"`
 	Group    *groupRow `json:"group"` // nil if there is no such group
 	Strategy text      `json:"strategy"`
-	InKafka  text      `json:"inKafka,omitempty"`
+	Where    []text    `json:"where"`             // the lines of muster groups describe about who has the group
+	Problem  text      `json:"problem,omitempty"` // why it is unknown whether there is such a group
 	Notes    []text    `json:"notes"`
 
 	Placements []placementRow `json:"placements,omitempty"`
@@ -58,6 +66,8 @@ type memberRow struct {
 	Kind       string `json:"kind,omitempty"`   // only in a mixed group
 	Client     name   `json:"client,omitempty"` // only in a share group, whose member ids tell nothing
 	Host       name   `json:"host"`
+	At         string `json:"at,omitempty"` // if that is not Muster
+	PID        int32  `json:"pid,omitempty"`
 	Address    name   `json:"address,omitempty"`
 	Reserved   bool   `json:"reserved,omitempty"`
 	Drained    bool   `json:"drained,omitempty"`
@@ -84,6 +94,11 @@ type partitionRow struct {
 	SetAside  text   `json:"setAside,omitempty"` // why it is right that it has no owner
 	Command   string `json:"command"`
 
+	Host    name `json:"host,omitempty"`    // of the owner
+	Unknown bool `json:"unknown,omitempty"` // the owner is
+	Also    text `json:"also,omitempty"`    // its owners at other addresses
+	Stores  text `json:"stores,omitempty"`  // the offsets of both stores, and which one counts
+
 	NeverCommitted bool `json:"neverCommitted,omitempty"`
 	Unsubscribed   bool `json:"unsubscribed,omitempty"`
 
@@ -107,19 +122,24 @@ type shareCells struct {
 }
 
 func (v *groupView) render(o *groups.Observation, f *frame) {
-	i := slices.IndexFunc(o.Groups, func(g *groups.Facts) bool { return g.Group == v.group })
-	if i < 0 {
-		v.rendered = nil
-		single(f, "head", &groupHead{Name: name(v.group), Notes: []text{}})
-		return
+	var g *groups.Facts
+	if i := slices.IndexFunc(o.Groups, func(g *groups.Facts) bool { return g.Group == v.group }); i >= 0 {
+		g = o.Groups[i]
+		v.renderMigration(g, f)
 	}
-	g := o.Groups[i]
-	v.renderMigration(g, f)
-	if g == v.rendered {
+	found, pending := v.describeElsewhere(g)
+	if pending && !f.noQuorum || g != nil && g == v.observed && found == v.described && v.blind == f.noQuorum {
 		return
 	}
 	old := v.rendered
-	v.rendered = g
+	v.observed, v.described, v.blind = g, found, f.noQuorum
+	if d := orZero(found).group; d != nil {
+		g = withObserved(d, g)
+	}
+	if v.rendered = g; g == nil {
+		single(f, "head", &groupHead{Name: name(v.group), Where: []text{}, Notes: []text{}, Problem: errorText(orZero(found).err)})
+		return
+	}
 	d := cmp.Or(g.Description, &groups.Description{})
 	labels := labelMembers(d, g.Moves)
 	single(f, "head", v.head(g, d))
@@ -128,8 +148,16 @@ func (v *groupView) render(o *groups.Observation, f *frame) {
 	f.list("partitions", v.partitions(g, d, labels))
 	if old == nil || !reflect.DeepEqual(old.Moves, g.Moves) || !slices.EqualFunc(orZero(old.Description).Partitions, d.Partitions, sameOwner) {
 		f.list("moves", v.moves(g.Moves, labels))
-		single(f, "picture", drawPicture(d.Partitions, g.Moves, labels))
+		single(f, "picture", drawPicture(d.Partitions, movesHere(d, g.Moves), labels))
 	}
+}
+
+// movesHere returns no moves while the group runs at another address, because the picture would end with its owners there.
+func movesHere(d *groups.Description, moves []groups.GroupMove) []groups.GroupMove {
+	if d.Readers() != nil {
+		return nil
+	}
+	return moves
 }
 
 func sameOwner(a, b groups.Row) bool {
@@ -138,9 +166,18 @@ func sameOwner(a, b groups.Row) bool {
 
 func (v *groupView) head(g *groups.Facts, d *groups.Description) *groupHead {
 	classic, consumer := orZero(d.Classic), orZero(d.Consumer)
-	h := &groupHead{Name: name(g.Group), Group: new(v.groupRow(g)), Notes: texts(d.Warnings),
+	h := &groupHead{Name: name(g.Group), Group: new(v.groupRow(g, v.blind)), Notes: texts(d.Warnings),
 		Strategy: text(orZero(cmp.Or(d.Strategy, classic.Assignor, consumer.Assignor)))}
-	h.InKafka, h.Records = text(orZero(d.InKafka).Summary), g.Records
+	h.Where, h.Records = []text{}, g.Records
+	for _, line := range d.Whereabouts() {
+		h.Where = append(h.Where, text(line.Label+": "+line.Text))
+	}
+	if err := orZero(v.described).err; err != nil {
+		h.Notes = append(h.Notes, text("its owners at the other addresses are unknown: "+err.Error()))
+	}
+	if o := d.Readers(); o != nil && len(d.Members) == 0 {
+		h.Strategy = text(orZero(o.Strategy))
+	}
 	if g.Loss != nil {
 		h.Loss = new(v.lossRow(*g.Loss))
 	}
@@ -163,6 +200,9 @@ func (v *groupView) members(g *groups.Facts, d *groups.Description, labels label
 				owned[id] = append(owned[id], registry.TopicPartition{Topic: p.Topic, Number: p.Partition})
 			}
 			continue
+		}
+		for _, o := range p.AlsoOwned {
+			owned[orZero(o.Member)] = append(owned[orZero(o.Member)], registry.TopicPartition{Topic: p.Topic, Number: p.Partition})
 		}
 		id := orZero(p.Member)
 		owned[id] = append(owned[id], registry.TopicPartition{Topic: p.Topic, Number: p.Partition})
@@ -187,7 +227,14 @@ func (v *groupView) members(g *groups.Facts, d *groups.Description, labels label
 		rows = append(rows, row{url.QueryEscape(m.ID), memberRow{ID: name(m.ID), Label: labels[m.ID], Kind: m.Kind, Host: name(m.Host),
 			Owns: m.Owns, Partitions: listPartitions(owned[m.ID]), Lag: lags[m.ID], Since: millis(m.Since),
 			Address: name(m.Address), Reserved: m.Reserved, Drained: m.Drained, Stopping: m.Stopping,
-			Client: client, Stalled: stalled[m.ID], Failing: m.Failing, Command: command}})
+			PID: m.PID, Client: client, Stalled: stalled[m.ID], Failing: m.Failing, Command: command}})
+	}
+	for _, o := range d.Outside {
+		for _, m := range o.Members {
+			rows = append(rows, row{o.At + "/" + url.QueryEscape(m.ID), memberRow{ID: name(m.ID), Label: labels[m.ID], At: o.At, Host: name(m.Host),
+				Owns: m.Owns, Partitions: listPartitions(owned[m.ID]), Lag: lags[m.ID], Since: millis(m.Since),
+				Client: name(orZero(m.ClientID)), Command: v.commands.On("groups describe", v.group)}})
+		}
 	}
 	return rows
 }
@@ -210,12 +257,12 @@ func (v *groupView) partitions(g *groups.Facts, d *groups.Description, labels la
 	arrivals := lastHandovers(g.Moves) // a coordinator does not say since when a member has a partition
 	var rows []row
 	for _, p := range d.Partitions {
-		if h := arrivals[registry.TopicPartition{Topic: p.Topic, Number: p.Partition}]; p.Since == nil && h != nil && h.To == orZero(p.Member) {
+		if h := arrivals[registry.TopicPartition{Topic: p.Topic, Number: p.Partition}]; p.Since == nil && p.OwnerAt == "" && h != nil && h.To == orZero(p.Member) {
 			p.Since = h.Resumed
 		}
 		r := partitionRow{Topic: name(p.Topic), Partition: p.Partition, Owner: labels.ofOwner(p), Offset: p.Offset, End: p.LogEnd,
 			Lag: p.Lag, Since: millis(p.Since), Problem: text(orZero(p.Why)), NeverCommitted: p.NeverCommitted(), Unsubscribed: p.Unsubscribed}
-		r.Command = v.commands.On("groups history --partition="+safetext.ShellWord(fmt.Sprint(p.Topic, "/", p.Partition)), v.group)
+		r.Command = v.commands.On("groups history --partition="+safetext.ShellWord(safetext.Partition(p.Topic, p.Partition)), v.group)
 		r.Unread = newUnread(unread[registry.TopicPartition{Topic: p.Topic, Number: p.Partition}])
 		r.Slowest = g.Slowest != nil && g.Slowest.Topic == p.Topic && g.Slowest.Partition == p.Partition
 		_, r.Overtaken = slices.BinarySearch(g.Overtaken[p.Topic], p.Partition)
@@ -223,8 +270,10 @@ func (v *groupView) partitions(g *groups.Facts, d *groups.Description, labels la
 		if p.Standing == groups.StandingPaused || p.Standing == groups.StandingReserved {
 			r.SetAside, r.Problem = r.Problem, ""
 		}
-		if d.AtKafka() {
-			r.SetAside = "the group reads at Kafka"
+		r.Host, r.Also, r.Stores = name(orZero(p.Host)), otherOwners(p.AlsoOwned, labels), storesText(p, g.Migration != "", d.TopicError != nil)
+		r.Unknown = p.Standing == groups.StandingUnknown || d.RunsAt == nil && d.AtKafka()
+		if p.OwnerAt != "" { // the history has only the owners at Muster
+			r.Command = v.commands.On("groups owner --partition="+safetext.ShellWord(safetext.Partition(p.Topic, p.Partition)), v.group)
 		}
 		if t := p.Transaction; t != nil {
 			r.Waits, r.Producer, r.Overdue = millis(&t.Since), text(t.Producer()), t.Overdue()
@@ -241,6 +290,36 @@ func (v *groupView) partitions(g *groups.Facts, d *groups.Description, labels la
 		rows = append(rows, row{fmt.Sprint(url.QueryEscape(p.Topic), "/", p.Broker, "/", p.Partition), r})
 	}
 	return rows
+}
+
+func otherOwners(list []groups.OtherOwner, labels labels) text {
+	var parts []string
+	for _, o := range list {
+		parts = append(parts, string(labels.ofOwner(groups.Row{Owner: &o.Owner, Member: o.Member}))+" "+groups.AddressText(o.At))
+	}
+	return text(strings.Join(parts, ", "))
+}
+
+// storesText names the offsets of both stores in a group that migrates, or if they differ.
+func storesText(p groups.Row, migrating, topicUnknown bool) text {
+	differ := p.InRegistry != nil && p.InTopic != nil && *p.InRegistry != *p.InTopic
+	if !migrating && !differ || p.Store == nil && !p.OffsetUnknown {
+		return ""
+	}
+	offset := func(n *int64, unknown bool) string {
+		switch {
+		case n != nil:
+			return fmt.Sprint(*n)
+		case unknown:
+			return "unknown"
+		}
+		return "none"
+	}
+	both := "registry " + offset(p.InRegistry, false) + ", topic " + offset(p.InTopic, topicUnknown)
+	if differ && *p.Store != groups.AtZooKeeper {
+		both += "; the " + *p.Store + " counts"
+	}
+	return text(both)
 }
 
 func (v *groupView) addShare(r *partitionRow, p groups.Row, labels labels) {
@@ -265,7 +344,7 @@ func (v *groupView) addShare(r *partitionRow, p groups.Row, labels labels) {
 // maxRanges is how many ranges of partitions a sentence names before it counts the rest.
 const maxRanges = 4
 
-// listPartitions writes sorted partitions as "orders 0–3, 7; payments 1".
+// listPartitions writes sorted partitions as the commands take them: "orders:0-3,7 payments:1".
 func listPartitions(list []registry.TopicPartition) text {
 	var b strings.Builder
 	i, ranges := 0, 0
@@ -276,14 +355,14 @@ func listPartitions(list []registry.TopicPartition) text {
 		case ranges == maxRanges:
 			return text(safetext.More(b.String(), len(list)-i))
 		case i == 0:
-			fmt.Fprintf(&b, "%s %d", first.Topic, first.Number)
+			fmt.Fprintf(&b, "%s:%d", first.Topic, first.Number)
 		case first.Topic != list[i-1].Topic:
-			fmt.Fprintf(&b, "; %s %d", first.Topic, first.Number)
+			fmt.Fprintf(&b, " %s:%d", first.Topic, first.Number)
 		default:
-			fmt.Fprintf(&b, ", %d", first.Number)
+			fmt.Fprintf(&b, ",%d", first.Number)
 		}
 		if len(run) > 1 {
-			fmt.Fprintf(&b, "–%d", run[len(run)-1].Number)
+			fmt.Fprintf(&b, "-%d", run[len(run)-1].Number)
 		}
 		i, ranges = i+len(run), ranges+1
 	}

@@ -53,7 +53,7 @@ func TestViewsTellOfLossesAndPlacements(t *testing.T) {
 	for view, want := range map[interface {
 		render(*groups.Observation, *frame)
 	}]string{
-		&overview{site: &site{}}:              `"what":"t, by ops"`,
+		&overview{site: newSite(Sources{})}:   `"what":"t, by ops"`,
 		&groupView{site: &site{}, group: "g"}: `"overtaken":true`,
 	} {
 		f := newFrame(o, 1, map[string]*sentList{})

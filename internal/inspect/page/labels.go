@@ -2,7 +2,7 @@ package page
 
 import (
 	"regexp"
-	"strings"
+	"slices"
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/inspect/groups"
@@ -16,9 +16,18 @@ type labels map[string]text
 
 var uuidTail = regexp.MustCompile(`([[:xdigit:]]{8})(-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}`)
 
+// allMembers returns those at Muster, and then those at the other addresses.
+func allMembers(d *groups.Description) []groups.Member {
+	list := slices.Clip(d.Members)
+	for _, o := range d.Outside {
+		list = append(list, o.Members...)
+	}
+	return list
+}
+
 func labelMembers(d *groups.Description, moves []groups.GroupMove) labels {
 	out := labels{}
-	for _, m := range d.Members {
+	for _, m := range allMembers(d) {
 		out[m.ID] = ""
 	}
 	for _, m := range moves {
@@ -40,13 +49,9 @@ func labelMembers(d *groups.Description, moves []groups.GroupMove) labels {
 	return out
 }
 
-// brief shortens the ids in a sentence, whose verb would not fit into a narrow column.
+// brief keeps eight digits of each UUID in a sentence. It cuts no other name, because two may differ in any part.
 func brief(sentence string) text {
-	words := strings.Split(sentence, " ")
-	for i, word := range words {
-		words[i] = cutMiddle(uuidTail.ReplaceAllString(word, "$1"))
-	}
-	return text(strings.Join(words, " "))
+	return text(safetext.Abridge(uuidTail.ReplaceAllString(sentence, "$1"), maxChangeText))
 }
 
 // shorten keeps eight digits of a UUID, and then both ends of what is still too long.

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/inspect/groups"
+	"github.com/muster-io/muster/internal/inspect/problem"
+	"github.com/muster-io/muster/internal/inspect/status"
 )
 
 // Changes of state, trouble, members or owners reach the overview at once. These intervals
@@ -28,6 +30,14 @@ type overview struct {
 	rendered        map[string]*groups.Facts // by group
 	order           []*groups.Facts
 	rowsAt, orderAt time.Time
+	blind           bool // the rows say that etcd has no quorum
+}
+
+func newOverview(s *site, w *watcher) *overview {
+	if s.Store != nil {
+		s.changes.watch(w)
+	}
+	return &overview{site: s}
 }
 
 // groupRow is a group in the overview, and the head of its own view.
@@ -36,7 +46,7 @@ type groupRow struct {
 	Name           name         `json:"name"`
 	Kind           string       `json:"kind"`
 	State          string       `json:"state"`
-	Members        int          `json:"members"`
+	Members        *int         `json:"members"`
 	Partitions     int          `json:"partitions"`
 	Owned          int          `json:"owned"`
 	Lag            *int64       `json:"lag"`
@@ -52,7 +62,7 @@ type groupRow struct {
 	Troubles       []troubleRow `json:"troubles"`
 	WaitsFor       text         `json:"waitsFor,omitempty"` // the subjects of the cluster's troubles that hold it up
 	NeverCommitted bool         `json:"neverCommitted,omitempty"`
-	AtKafka        bool         `json:"atKafka,omitempty"`
+	At             string       `json:"at,omitempty"` // the other address at which it runs
 	Unread         *unread      `json:"unread,omitempty"`
 	CaughtUpAt     int64        `json:"caughtUpAt,omitempty"`
 	Command        string       `json:"command"`
@@ -97,6 +107,7 @@ type groupPlacementRow struct {
 
 type troubleRow struct {
 	Kind    groups.TroubleKind `json:"kind"`
+	Name    string             `json:"name"` // in the manual
 	What    text               `json:"what"`
 	Why     text               `json:"why"`
 	Since   int64              `json:"since"`
@@ -104,6 +115,10 @@ type troubleRow struct {
 }
 
 func (v *overview) render(o *groups.Observation, f *frame) {
+	v.renderChanges(f)
+	if v.blind != f.noQuorum {
+		v.blind, v.rendered = f.noQuorum, nil
+	}
 	urgent := v.rendered == nil || len(o.Groups) != len(v.order) ||
 		slices.ContainsFunc(o.Groups, func(g *groups.Facts) bool { return isNews(v.rendered[g.Group], g) })
 	if !urgent && time.Since(v.rowsAt) < min(time.Duration(len(o.Groups))*costPerGroup, maxRowInterval) {
@@ -121,13 +136,13 @@ func (v *overview) render(o *groups.Observation, f *frame) {
 	for i, placed := range v.order {
 		rows[i].key = url.QueryEscape(placed.Group)
 		if g := byName[placed.Group]; g != v.rendered[g.Group] {
-			rows[i].value = v.groupRow(g)
+			rows[i].value = v.groupRow(g, v.blind)
 		}
 	}
 	v.rendered = byName
 	f.list("groups", rows)
 	f.list("placements", listPlacements(o.Groups))
-	f.list("losses", v.listLosses(o.Status().Losses))
+	f.list("losses", v.listLosses(f.status.Losses))
 }
 
 func (s *site) listLosses(losses []groups.Loss) (rows []row) {
@@ -164,13 +179,26 @@ func isNews(old, g *groups.Facts) bool {
 		!slices.EqualFunc(old.Troubles, g.Troubles, func(a, b groups.Trouble) bool { return a.Kind == b.Kind })
 }
 
-func (s *site) groupRow(g *groups.Facts) groupRow {
+// groupRow has only the name while the daemon is blind, because no member outlasts a lost quorum for long.
+func (s *site) groupRow(g *groups.Facts, blind bool) groupRow {
+	if blind {
+		g = &groups.Facts{Group: g.Group, Kind: g.Kind, State: groups.StateUnknown, Topics: g.Topics, Migration: g.Migration}
+	}
 	r := groupRow{ID: url.QueryEscape(g.Group), Name: name(g.Group), Kind: g.Kind, State: string(g.State),
-		Members: g.Members, Partitions: g.Partitions, Owned: g.Owned, Lag: g.Lag, LagPartial: g.LagPartial, Trend: string(g.Trend),
+		Partitions: g.Partitions, Owned: g.Owned, Lag: g.Lag, LagPartial: g.LagPartial, Trend: string(g.Trend),
 		Topics: []name{}, LastCommit: millis(g.LastCommit), Observed: millis(g.Observed), Migration: text(g.Migration),
 		Troubles: []troubleRow{}, WaitsFor: text(strings.Join(g.WaitsFor, ", ")), NeverCommitted: g.NeverCommitted > 0,
 		Command: s.commands.On("groups describe", g.Group)}
-	r.Placed, r.AtKafka = placed(g), atKafka(g)
+	r.Placed = placed(g)
+	if d := g.Description; d != nil {
+		r.At = map[string]string{groups.StateAtKafka: groups.AtKafka, groups.StateInZooKeeper: groups.AtZooKeeper}[d.StateWord()]
+	}
+	r.Members = countMembers(g, r.At)
+	for _, stall := range g.Stalls {
+		if stall.NeverCommitted { // the partition has no offset, but the log has grown by so much under its owner
+			r.Lag, r.LagPartial = new(orZero(r.Lag)+stall.Lag), true
+		}
+	}
 	r.Unread, r.CaughtUpAt = newUnread(g.OldestUnread), millis(g.CaughtUpAt)
 	for _, t := range g.Topics {
 		r.Topics = append(r.Topics, name(t.Topic))
@@ -182,6 +210,21 @@ func (s *site) groupRow(g *groups.Facts) groupRow {
 		r.Troubles = append(r.Troubles, s.troubleRow(t))
 	}
 	return r
+}
+
+// countMembers counts those at the address at which the group runs, or returns nil if they are unknown.
+func countMembers(g *groups.Facts, at string) *int {
+	switch d := g.Description; {
+	case g.State == groups.StateUnknown, d != nil && g.Members == 0 && d.OwnersUnknown() != "":
+		return nil
+	case at == "":
+		return &g.Members
+	case d.Readers() != nil:
+		return new(len(d.Readers().Members))
+	case at == groups.AtKafka:
+		return new(d.InKafka.Members())
+	}
+	return nil
 }
 
 func atKafka(g *groups.Facts) bool { return g.Description != nil && g.Description.AtKafka() }
@@ -201,7 +244,7 @@ func placed(g *groups.Facts) string {
 }
 
 func (s *site) troubleRow(t groups.Report) troubleRow {
-	return troubleRow{t.Kind, text(t.What), text(s.commands.WithFlagsNote(t.Why)), millis(&t.Since), s.commands.For(t)}
+	return troubleRow{t.Kind, problem.NameOf(t.Kind), text(t.What), text(s.commands.WithFlagsNote(t.Why)), millis(&t.Since), s.commands.For(t)}
 }
 
 // causeRow is a trouble of the cluster.
@@ -212,12 +255,23 @@ type causeRow struct {
 
 // renderStatus adds the cluster's troubles, which every view names, and what cannot be observed.
 func (s *site) renderStatus(o *groups.Observation, f *frame) {
-	status := o.Status()
-	for _, t := range status.Troubles {
+	f.status = o.Status()
+	for _, t := range f.status.Troubles {
 		if t.Group == nil {
 			f.Causes = append(f.Causes, causeRow{text(t.Subject), s.troubleRow(t)})
 		}
 	}
-	f.Needy, f.Waiting = status.Counts()
-	f.Unknown = texts(status.Unknown)
+	f.noQuorum = len(f.Causes) > 0 && f.Causes[0].Kind == groups.TroubleNoQuorum
+	f.Needy, f.Waiting = f.status.Counts()
+	f.Unknown = texts(f.status.Unknown)
+	if r := status.QuorumAtRisk(f.status.Quorum, s.commands); r != nil {
+		f.Risk = &riskRow{text(r.What), text(r.Do), r.Command}
+	}
+}
+
+// riskRow is a status.Remark.
+type riskRow struct {
+	What    text   `json:"what"`
+	Do      text   `json:"do"`
+	Command string `json:"command"`
 }

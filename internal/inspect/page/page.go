@@ -36,6 +36,8 @@ type Sources struct {
 	ClusterName string
 	// Etcd is as in doctor.Doctor, and may be nil.
 	Etcd doctor.Etcd
+	// Quorum lists the members of etcd. It may be nil.
+	Quorum func(context.Context) (registry.Quorum, error)
 	// ZooKeeperLogin is for the survey of the old ZooKeeper; see broker.Daemon.ZooKeeperLogin.
 	ZooKeeperLogin oldzk.Login
 }

@@ -20,13 +20,29 @@ type poll[T any] struct {
 	read     func(context.Context) *T
 
 	turn   chan struct{}
-	next   time.Time // guarded by turn
+	next   time.Time     // guarded by turn
+	began  time.Time     // likewise
+	soon   chan struct{} // signalled by hurry
 	busy   atomic.Bool
 	latest atomic.Pointer[T] // nil until a read has ended
 }
 
 func newPoll[T any](interval time.Duration, read func(context.Context) *T) *poll[T] {
-	return &poll[T]{interval: interval, read: read, turn: make(chan struct{}, 1)}
+	return &poll[T]{interval: interval, read: read, turn: make(chan struct{}, 1), soon: make(chan struct{}, 1)}
+}
+
+// hurry cuts the wait for the next read down to retryGap.
+func (p *poll[T]) hurry() { pause.Signal(p.soon) }
+
+// await reports false if ctx ends before the next read is due.
+func (p *poll[T]) await(ctx context.Context) bool {
+	select {
+	case <-time.After(time.Until(p.next)):
+	case <-p.soon:
+		pause.Sleep(ctx, time.Until(p.began.Add(retryGap)))
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
 }
 
 // A watcher owns the goroutines of one stream's polls.
@@ -47,12 +63,17 @@ func (p *poll[T]) watch(w *watcher) {
 		case <-w.ctx.Done():
 			return
 		}
-		for pause.Sleep(w.ctx, time.Until(p.next)) {
-			p.next = time.Now().Add(retryGap)
+		for p.await(w.ctx) {
+			p.began = time.Now()
+			p.next = p.began.Add(retryGap)
 			p.busy.Store(true)
 			if result := p.read(w.ctx); w.ctx.Err() == nil {
 				p.latest.Store(result)
 				p.next = time.Now().Add(p.interval)
+				select {
+				case <-p.soon: // it was about the result before
+				default:
+				}
 			}
 			p.busy.Store(false)
 			pause.Signal(w.wake)

@@ -32,11 +32,14 @@ const (
 // site is what all streams share.
 type site struct {
 	Sources
-	commands  advice.Commands
-	inventory *poll[inventory]
-	doctor    *poll[examination]
-	estate    *poll[estate]
-	rows      atomic.Int64 // that the streams have reserved
+	commands   advice.Commands
+	inventory  *poll[inventory]
+	doctor     *poll[examination]
+	estate     *poll[estate]
+	etcd       *poll[etcdMembers]
+	changes    *poll[changes]
+	suspicions atomic.Int64 // at which the doctor is about to look again
+	rows       atomic.Int64 // that the streams have reserved
 }
 
 func newSite(sources Sources) *site {
@@ -46,6 +49,8 @@ func newSite(sources Sources) *site {
 	}
 	s.inventory = newPoll(inventoryInterval, s.readInventory)
 	s.doctor = newPoll(doctorInterval, s.examine)
+	s.etcd = newPoll(inventoryInterval, s.readEtcdMembers)
+	s.changes = newPoll(changesInterval, s.readChanges)
 	s.estate = newPoll(surveyInterval, s.surveyEstate)
 	return s
 }
@@ -134,7 +139,7 @@ func (s *site) stream(ctx context.Context, query url.Values, send func([]byte) e
 	defer w.work.Wait()
 	defer cancel()
 
-	var v view = &overview{site: s}
+	var v view
 	group := query.Get("group")
 	if query.Get("view") == "cluster" {
 		v, group = newClusterView(s, w), ""
@@ -142,6 +147,8 @@ func (s *site) stream(ctx context.Context, query url.Values, send func([]byte) e
 		v, group = newCutoverView(s, w), ""
 	} else if group != "" {
 		v = newGroupView(s, w, group)
+	} else {
+		v = newOverview(s, w)
 	}
 	changed, unsubscribe := s.Observer.Subscribe(group)
 	defer unsubscribe()

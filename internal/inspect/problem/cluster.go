@@ -156,7 +156,7 @@ var ofCluster = []Row{
 		Code:     "log-replaced",
 		Severity: Warning,
 		Means:    "a daemon has started without logs that it had, and has begun empty ones; their offsets are far above the lost ones, so consumers skip no new record",
-		Do:       "if the disk is only unmounted, stop the daemon and mount it; otherwise nothing, and the problem ends after an hour or with the daemon's restart",
+		Do:       "if the disk is only unmounted, stop the daemon and mount it; otherwise the problem ends after an hour or with the daemon's restart",
 		See:      "brokers describe BROKER",
 	},
 	{

@@ -403,7 +403,7 @@ var ofDoctor = []Row{
 		Code:     "offset-before-log-start",
 		Severity: Notice,
 		Means:    "retention deleted records that the group had not read; it continues according to auto.offset.reset, which for Muster's consumer is the log's start by default",
-		Do:       "nothing if the group is unused; otherwise reset it with --to-earliest, and consume faster or keep records longer",
+		Do:       "if the group is in use, reset it with --to-earliest, and consume faster or keep records longer",
 		ToldBy:   []string{"records_lost"},
 	},
 	{
@@ -416,7 +416,8 @@ var ofDoctor = []Row{
 		Code:     "group-in-both-stores",
 		Severity: Notice,
 		Means:    "a group is migrating between the registry and __consumer_offsets, and commits to both",
-		Do:       "nothing; muster offsets migrate status shows the next step",
+		Do:       "muster offsets migrate status shows the next step",
+		Routine:  true,
 	},
 	{
 		Code:     "share-groups-refused",
@@ -440,14 +441,14 @@ var ofDoctor = []Row{
 		Code:     "topic-awaited",
 		Severity: Notice,
 		Means:    "one of a member's topics does not exist; the member works on the others and waits for it",
-		Do:       "nothing if the topic is yet to be created; otherwise correct the subscription",
+		Do:       "create the topic, or correct the subscription",
 		ToldBy:   []string{"missing_topic"},
 	},
 	{
 		Code:     "placement-in-force",
 		Severity: Notice,
 		Means:    "a group has paused partitions, drained members or a reserved place; a pause or a drain never ends by itself",
-		Do:       "nothing while it is needed; otherwise resume the partitions before retention deletes their records, or undo the drain",
+		Do:       "when it is no longer needed, resume the partitions before retention deletes their records, or undo the drain",
 	},
 	{
 		Code:     "coordinators-on-disk",

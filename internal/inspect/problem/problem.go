@@ -29,7 +29,7 @@ const (
 	BrokerArgument = "BROKER"
 )
 
-// A Row describes one problem. Both of its names are released.
+// A Row describes one problem. People read its Name. Kind and Code are released in JSON and metrics.
 type Row struct {
 	// Kind is its groups.TroubleKind. It is empty if only the doctor looks for the problem.
 	Kind string
@@ -60,8 +60,27 @@ type Row struct {
 	// Examined marks a problem for which the doctor has a check of its own, whose verdict is fresher
 	// than a daemon's. The doctor repeats the other problems as a daemon tells them.
 	Examined bool
+	// Routine marks a notice that asks for nothing. Only the doctor lists it, and not the status.
+	Routine bool
 	// OnlyTools marks a problem that no daemon can have, and that therefore has no metric.
 	OnlyTools bool
+}
+
+// Name returns the name that the status, the doctor and the page print, and under which the manual lists the problem. A
+// finding that is one case of a problem which daemons observe has that problem's name.
+func (r Row) Name() string {
+	if r.Kind == "" && len(r.ToldBy) == 1 && r.Severity != Notice {
+		return NameOf(r.ToldBy[0])
+	}
+	return r.Code
+}
+
+// NameOf returns the Name for a kind of trouble, or the kind itself if only a newer daemon knows it.
+func NameOf[K ~string](kind K) string {
+	if row, known := OfKind(kind); known {
+		return row.Code
+	}
+	return string(kind)
 }
 
 // IsToldBy reports whether a trouble of that kind says what the row's finding says, or names its cause.

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/muster-io/muster/internal/testkit/pages"
@@ -52,22 +51,22 @@ func TestCausesPrecedeTheirEffects(t *testing.T) {
 }
 
 func TestGeneratedProblems(t *testing.T) {
-	problems := [][]string{{"problem", "the doctor's code", "severity", "delay", "what it means", "what to do"}}
-	findings := [][]string{{"code", "severity", "what it means", "what to do"}}
+	problems := [][]string{{"problem", "label", "severity", "delay", "what it means", "what to do"}}
+	findings := [][]string{{"problem", "severity", "what it means", "what to do"}}
 	for _, r := range all {
-		code := "`" + r.Code + "`"
-		if r.ToldBy != nil {
-			code += " (`" + strings.Join(r.ToldBy, "`, `") + "`)"
-		}
+		name := "`" + r.Name() + "`"
 		if r.Kind == "" {
-			findings = append(findings, []string{code, r.Severity, pages.Prose(r.Means), pages.Prose(r.Do)})
+			if r.Name() != r.Code {
+				name += " (code `" + r.Code + "`)"
+			}
+			findings = append(findings, []string{name, r.Severity, pages.Prose(r.Means), pages.Prose(r.Do)})
 			continue
 		}
 		delay := "none"
 		if r.Delay > 0 {
 			delay = fmt.Sprintf("%.0f s", r.Delay.Seconds())
 		}
-		problems = append(problems, []string{"`" + r.Kind + "`", code, r.Severity, delay, pages.Prose(r.Means), pages.Prose(r.Do)})
+		problems = append(problems, []string{name, "`" + r.Kind + "`", r.Severity, delay, pages.Prose(r.Means), pages.Prose(r.Do)})
 	}
 	pages.Section(t, "docs/problems.md", "problems", pages.Table(problems))
 	pages.Section(t, "docs/problems.md", "findings", pages.Table(findings))

@@ -4,12 +4,9 @@ import (
 	"cmp"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/cutover"
-	"github.com/muster-io/muster/internal/inspect/advice"
 	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -339,11 +336,4 @@ func recordsAhead(own, inKafka map[registry.TopicPartition]int64) (records int64
 	return records
 }
 
-func (s standing) command(words string) string { return command(s.facts.commands, words, s.name) }
-
-func command(commands advice.Commands, words, group string) string {
-	if strings.HasPrefix(group, "-") {
-		return commands.Plain(words) + " -- " + safetext.ShellWord(group)
-	}
-	return commands.Plain(words + " " + safetext.ShellWord(group))
-}
+func (s standing) command(words string) string { return s.facts.commands.On(words, s.name) }

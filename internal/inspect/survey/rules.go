@@ -298,10 +298,10 @@ func (s subject) expand(placeholder string) string {
 	case "expire":
 		return s.command("cutover recommit --expire")
 	case "ignore":
-		return command(s.facts.commands, "cutover ignore", cutover.PatternOf(s.name))
+		return s.facts.commands.On("cutover ignore", cutover.PatternOf(s.name))
 	case "retire":
 		if s.hasNotRunSinceTake() {
-			return command(s.facts.commands, "cutover ignore", cutover.PatternOf(s.name))
+			return s.facts.commands.On("cutover ignore", cutover.PatternOf(s.name))
 		}
 		return s.command("groups delete")
 	case "migrate ahead":

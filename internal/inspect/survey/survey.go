@@ -463,7 +463,7 @@ func (f *facts) tooOld() string {
 func (r *Result) verdict(named bool) string {
 	switch {
 	case r.NeededBy == nil:
-		return "whether ZooKeeper may be switched off is unknown, because no daemon has --zookeeper-from; name it with --zookeeper"
+		return "whether ZooKeeper may be switched off is unknown, because no daemon has --zookeeper-from; to ask a ZooKeeper, run muster cutover status --zookeeper ADDRESS"
 	case *r.NeededBy > 0:
 		return "ZooKeeper may not be switched off: it is needed by " + r.neededByText()
 	case named:

@@ -278,11 +278,11 @@ func (s standing) replay(m Move) string {
 func CanReplay(r cutover.Range) bool { return r.Cause != cutover.OneOffset }
 
 // TakeCommand returns the command that moves a group from the old ZooKeeper to Muster.
-func TakeCommand(group string) string { return command(advice.Commands{}, "cutover take", group) }
+func TakeCommand(group string) string { return advice.Commands{}.On("cutover take", group) }
 
 // IgnoreCommand returns the command that leaves a dead group behind.
 func IgnoreCommand(group string) string {
-	return command(advice.Commands{}, "cutover ignore", cutover.PatternOf(group))
+	return advice.Commands{}.On("cutover ignore", cutover.PatternOf(group))
 }
 
 // AcceptCommand returns the command with which an operator accepts that the move m may have skipped records.
@@ -312,12 +312,12 @@ func ReplayCommand(group string, r cutover.Range) string {
 	if r.Cause == cutover.OutsideLog || r.Cause == cutover.Overtaken || r.Cause == cutover.NoOffset {
 		aim = only + " --to-earliest"
 	}
-	return command(advice.Commands{}, "offsets reset --store both "+aim+" --execute", group)
+	return advice.Commands{}.On("offsets reset --store both "+aim+" --execute", group)
 }
 
 // FormerTopicCommand returns the command with which an operator states that a group no longer reads a topic.
 func FormerTopicCommand(group, topic string) string {
-	return command(advice.Commands{}, "cutover accept --former-topic "+topic, group)
+	return advice.Commands{}.On("cutover accept --former-topic "+topic, group)
 }
 
 // formerTopicsText names the topics that count as no longer read because members were seen without them, or returns "".

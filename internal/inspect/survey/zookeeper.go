@@ -58,6 +58,7 @@ type oldGroup struct {
 }
 
 type oldMember struct {
+	id           string
 	host, client string
 	registration registry.ConsumerRecord
 	created      int64 // the zxid at which the member registered
@@ -209,7 +210,7 @@ func readOldGroup(conn *oldzk.Conn, name string, rec cutover.Record) (*oldGroup,
 	}
 	var membersErr error
 	if slices.Contains(dirs, "ids") {
-		membersErr = g.readMembers(conn, path+"/ids", slices.Contains(dirs, keys.ElodinaDir))
+		membersErr = g.readMembers(conn, path+"/ids", dirs)
 	}
 	g.membersKnown = membersErr == nil
 	return g, g.excuse(membersErr)
@@ -262,7 +263,9 @@ func (g *oldGroup) readOffsets(conn *oldzk.Conn, path string) ([]oldzk.Partition
 	return nodes, err
 }
 
-func (g *oldGroup) readMembers(conn *oldzk.Conn, dir string, hasElodinaDir bool) error {
+// readMembers reads the registrations in dir. groupDirs has the children of the group's node.
+func (g *oldGroup) readMembers(conn *oldzk.Conn, dir string, groupDirs []string) error {
+	hasElodinaDir := slices.Contains(groupDirs, keys.ElodinaDir)
 	ids, errList := oldzk.List(conn, dir)
 	if i := slices.Index(ids, cutover.BlockerID(g.name)); i >= 0 {
 		g.blocker, ids = true, slices.Delete(ids, i, i+1)
@@ -272,7 +275,7 @@ func (g *oldGroup) readMembers(conn *oldzk.Conn, dir string, hasElodinaDir bool)
 		if n.Stat.EphemeralOwner == 0 { // a node that is not ephemeral outlives its writer, so it does not show a live member
 			continue
 		}
-		m := oldMember{created: n.Stat.Czxid, createdAt: time.UnixMilli(n.Stat.Ctime)}
+		m := oldMember{id: n.Name(), created: n.Stat.Czxid, createdAt: time.UnixMilli(n.Stat.Ctime)}
 		m.host, _ = cutover.Host(g.name, n.Name())
 		m.registration, m.client = keys.ParseZooKeeperMember(registry.KV{Value: n.Value})
 		if hasElodinaDir && !keys.HasJVMName(g.name, n.Name()) {

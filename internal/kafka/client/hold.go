@@ -39,6 +39,24 @@ type Hold struct {
 	Joined  bool          `json:"joined,omitempty"`
 	// Unauthorized says that the Problem is an authorization error of Kafka.
 	Unauthorized bool `json:"unauthorized,omitempty"`
+	// Assignment is set while Kafka's own clients have the group.
+	Assignment *KafkaAssignment `json:"assignment,omitempty"`
+}
+
+// KafkaAssignment says which of Kafka's own clients has which partitions.
+type KafkaAssignment struct {
+	State    string       `json:"state,omitempty"` // as Kafka names it
+	Assignor string       `json:"assignor,omitempty"`
+	Members  []KafkaOwner `json:"members,omitempty"`
+	Unknown  string       `json:"unknown,omitempty"` // why Kafka does not tell; the other fields are then incomplete
+}
+
+// KafkaOwner is a member of a group in Kafka, with its topics and partitions.
+type KafkaOwner struct {
+	KafkaMember
+	InstanceID *string            `json:"instance_id,omitempty"`
+	Topics     []string           `json:"topics,omitempty"`
+	Partitions map[string][]int32 `json:"partitions,omitempty"`
 }
 
 // authorizationErrors are those that Kafka can give to a request about a group.

@@ -21,6 +21,7 @@ const (
 	TagDenied   = 10015 // ApiVersions and ListGroups, in the response; see client.SetDenied
 	TagAgent    = 10016 // ApiVersions; see package agent
 	TagWatched  = 10017 // ApiVersions; see package agent
+	TagOldGroup = 10018 // ApiVersions; see survey.AskOwners
 	TagDetails  = 10021 // ListGroups and DescribeGroups; see client.TagDetails
 	TagHold     = 10022 // ListGroups, DescribeGroups and LeaveGroup; see client.TagHold
 	TagKafka    = 10031 // Metadata; see package upstreaminfo

@@ -53,6 +53,8 @@ func (h *Holds) describe(names []string, views []view, errs []error) []client.Ho
 		if v.own != "" {
 			wanted := slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(v.wanted))), func(topic string) bool { return h.partitions(topic) == 0 })
 			list[i].Topics = wanted[:min(len(wanted), maxTopics)]
+		} else if len(v.others) > 0 {
+			list[i].Assignment = &v.assignment
 		}
 		g := h.groups[names[i]]
 		if g != nil {
@@ -135,12 +137,19 @@ func (h *Holds) lookAtClassic(ctx context.Context, names []string, found map[str
 			}
 			v := &view{known: g.ErrorCode == 0 && g.State != stateDead, joined: g.ProtocolType != "", assignor: g.Protocol}
 			v.denied = client.LacksRead(g.AuthorizedOperations)
+			v.assignment = client.KafkaAssignment{State: g.State, Assignor: g.Protocol}
 			found[g.Group] = v
 			for _, m := range g.Members {
 				subscription, _ := consumerproto.ParseSubscription(m.ProtocolMetadata) // empty during a rebalance
-				if h.addMember(v, m.InstanceID, client.KafkaMember{ID: m.MemberID, ClientID: m.ClientID, Host: m.ClientHost}) {
+				member := client.KafkaMember{ID: m.MemberID, ClientID: m.ClientID, Host: m.ClientHost}
+				if h.addMember(v, m.InstanceID, member) {
 					v.topics = subscription.Topics
 				} else {
+					assigned, err := consumerproto.Partitions(m.MemberAssignment)
+					if g.ProtocolType != protocolType || err != nil && len(m.MemberAssignment) > 0 {
+						v.assignment.Unknown = "only the members can read their assignments, which have the protocol type " + g.ProtocolType
+					}
+					h.addOwner(v, client.KafkaOwner{KafkaMember: member, InstanceID: m.InstanceID, Topics: subscription.Topics}, assigned)
 					v.wanted = append(v.wanted, subscription.Topics...)
 					if g.ProtocolType == protocolType && len(subscription.Topics) > 0 {
 						v.named++
@@ -172,6 +181,7 @@ func (h *Holds) lookAtNewer(ctx context.Context, names []string, found map[strin
 				failed[g.Group] = err
 			default:
 				v.known, v.joined = true, true
+				v.assignment = client.KafkaAssignment{State: g.State, Assignor: g.AssignorName}
 				h.addNewerMembers(v, g.Members)
 			}
 		}
@@ -213,6 +223,7 @@ func (h *Holds) lookAtHidden(ctx context.Context, name string, v *view) error {
 		return fmt.Errorf("its members are hidden, and a heartbeat fails: %w", err)
 	}
 	v.hidden = true
+	v.assignment.Unknown = "Kafka hides them, because the daemons' user lacks the right Describe on one of the group's topics"
 	v.known, v.joined = true, true
 	v.holder = -1
 	v.lowest = map[string]int32{}
@@ -239,6 +250,7 @@ func (h *Holds) lookAtStreams(ctx context.Context, names []string, found map[str
 				failed[g.Group] = err
 			default:
 				v.known, v.joined, v.untyped = true, true, false
+				v.assignment.Unknown = "the members of Kafka Streams own tasks; kafka-streams-groups.sh lists them"
 				for _, m := range g.Members {
 					h.addMember(v, nil, client.KafkaMember{ID: m.MemberID, ClientID: m.ClientID, Host: m.ClientHost})
 				}
@@ -258,7 +270,8 @@ func (h *Holds) lookAtStreams(ctx context.Context, names []string, found map[str
 func (h *Holds) addNewerMembers(v *view, members []kmsg.ConsumerGroupDescribeResponseGroupMember) {
 	v.lowest = map[string]int32{}
 	for _, m := range members {
-		if h.addMember(v, m.InstanceID, client.KafkaMember{ID: m.MemberID, ClientID: m.ClientID, Host: m.ClientHost}) {
+		member := client.KafkaMember{ID: m.MemberID, ClientID: m.ClientID, Host: m.ClientHost}
+		if h.addMember(v, m.InstanceID, member) {
 			v.topics = m.SubscribedTopics
 			continue
 		}
@@ -266,14 +279,29 @@ func (h *Holds) addNewerMembers(v *view, members []kmsg.ConsumerGroupDescribeRes
 		if len(m.SubscribedTopics) > 0 && *cmp.Or(m.SubscribedTopicRegex, new("")) == "" {
 			v.named++
 		}
+		var assigned []registry.TopicPartition
 		for _, t := range m.Assignment.TopicPartitions {
 			for _, number := range t.Partitions {
+				assigned = append(assigned, registry.TopicPartition{Topic: t.Topic, Number: number})
 				if lowest, ok := v.lowest[t.Topic]; !ok || number < lowest {
 					v.lowest[t.Topic] = number
 				}
 			}
 		}
+		h.addOwner(v, client.KafkaOwner{KafkaMember: member, InstanceID: m.InstanceID, Topics: m.SubscribedTopics}, assigned)
 	}
+}
+
+// addOwner adds one of Kafka's own clients to the view's assignment, without the topics that the daemons do not serve.
+func (h *Holds) addOwner(v *view, o client.KafkaOwner, assigned []registry.TopicPartition) {
+	o.Topics = slices.DeleteFunc(slices.Clone(o.Topics), func(topic string) bool { return !h.opts.Kafka.Serves(topic) })
+	o.Partitions = map[string][]int32{}
+	for _, p := range assigned {
+		if h.opts.Kafka.Serves(p.Topic) {
+			o.Partitions[p.Topic] = append(o.Partitions[p.Topic], p.Number)
+		}
+	}
+	v.assignment.Members = append(v.assignment.Members, o)
 }
 
 // addMember reports whether the member is this cluster's instance.

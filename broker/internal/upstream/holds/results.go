@@ -80,6 +80,8 @@ type view struct {
 	assignor string               // of a classic group that is stable
 	others   []client.KafkaMember // at most maxOthers
 	otherIDs []string             // of all
+	// assignment has all the others with their partitions, for tools.
+	assignment client.KafkaAssignment
 	// lowest has, by topic, the first partition that one of the others has. It is nil for a classic group.
 	lowest map[string]int32
 

@@ -121,7 +121,8 @@ muster groups plan shop --add 2`,
 
 	"muster groups history": `
 # Why has this partition moved in the last hour?
-muster groups history shop --partition orders/3 --since 1h`,
+muster groups history --since 10m
+muster groups history shop --partition orders:3 --since 1h`,
 
 	"muster groups watch": `
 # Follow rebalances and commits

@@ -164,7 +164,7 @@ func membersOf(arguments []string) lister {
 			return nil, nil
 		}
 		err := cl.ReadStores(ctx, transfer.Which{Registry: true, Topic: true}, func(s connect.Stores) error {
-			d, _, err := groups.Describe(ctx, cl.Store, cl.Root, arguments[0], nil, s.Coordinators)
+			d, _, err := groups.Describe(ctx, cl.Store, cl.Root, arguments[0], nil, s.Coordinators, groups.Elsewhere{})
 			if err != nil {
 				return err
 			}

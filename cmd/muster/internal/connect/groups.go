@@ -72,6 +72,21 @@ func (cl *Client) WithBrokers(ctx context.Context, c *cli.Command, f func(groups
 	})
 }
 
+// Describe describes a group wherever it runs, and prints nothing.
+func (cl *Client) Describe(ctx context.Context, group string) (d *groups.Description, err error) {
+	other, stop := cl.Elsewhere(ctx, group)
+	defer stop()
+	err = cl.ReadStores(ctx, transfer.Which{Registry: true, Topic: true}, func(s Stores) (err error) {
+		var logs groups.Logs
+		if s.Brokers != nil {
+			logs = s.Brokers
+		}
+		d, _, err = groups.Describe(ctx, cl.Store, cl.Root, group, logs, s.Coordinators, other)
+		return err
+	})
+	return d, err
+}
+
 // noticingLogs prints why some log ends are unknown.
 type noticingLogs struct {
 	groups.Logs

@@ -14,6 +14,8 @@ import (
 
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/inspect/groups"
+	"github.com/muster-io/muster/internal/inspect/survey"
 	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/upstreaminfo"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -79,32 +81,41 @@ func (cl *Client) blameKafka(ctx context.Context, c *cli.Command, f func() error
 	return err
 }
 
-// AskHold begins to ask who has a group in Kafka. Its result waits for the answer, and
-// must be called. ok is false for a cluster without --kafka, or if there is nothing to tell.
-func (cl *Client) AskHold(ctx context.Context, group string) (wait func() (_ groupapi.Hold, ok bool)) {
+// Elsewhere returns the argument of groups.Describe. It begins to ask Kafka at once, so that a silent daemon is waited
+// for only once. The caller must call stop.
+func (cl *Client) Elsewhere(ctx context.Context, group string) (other groups.Elsewhere, stop func()) {
+	other.ZooKeeper = func(ctx context.Context) (groups.OldGroup, error) {
+		return survey.AskOwners(ctx, cl.Dialer, cl.Store, cl.Root, group)
+	}
+	ctx, cancel := context.WithCancel(ctx)
 	var asking sync.WaitGroup
-	var holds map[string]groupapi.Hold
-	asking.Go(func() { holds, _ = cl.AskHolds(ctx, group) })
-	return func() (groupapi.Hold, bool) {
+	if cl.InKafka(ctx) {
+		var holds map[string]groupapi.Hold
+		var err error
+		asking.Go(func() { holds, err = cl.AskHolds(ctx, group) })
+		other.Kafka = func(context.Context) (groupapi.Hold, error) {
+			asking.Wait()
+			return holds[group], NameRight(err)
+		}
+	}
+	return other, func() {
+		cancel()
 		asking.Wait()
-		h, ok := holds[group]
-		return h, ok
 	}
 }
 
-// AskHolds asks who has some groups in Kafka, and omits those whose coordinator does not answer. It reports
-// false if there is nothing to ask.
-func (cl *Client) AskHolds(ctx context.Context, groups ...string) (holds map[string]groupapi.Hold, asked bool) {
-	if len(groups) == 0 || !cl.InKafka(ctx) {
-		return nil, false
+// AskHolds asks who has some groups in Kafka. After an error it omits those whose coordinator does not answer.
+func (cl *Client) AskHolds(ctx context.Context, groups ...string) (map[string]groupapi.Hold, error) {
+	seeds, err := cl.Seeds(ctx)
+	if err != nil {
+		return nil, err
 	}
-	seeds, _ := cl.Seeds(ctx) // the caller's own reads report what fails here
 	daemons, err := groupapi.Open(cl.Dialer, seeds...)
-	if err == nil {
-		defer daemons.Close()
-		holds, _ = daemons.Holds(ctx, groups...)
+	if err != nil {
+		return nil, err
 	}
-	return holds, true
+	defer daemons.Close()
+	return daemons.Holds(ctx, groups...)
 }
 
 // AskDenials returns the argument of groups.Description.SetDenials.

@@ -147,7 +147,7 @@ func (c *cluster) awaitWait(ctx context.Context, group string) (wait *groups.Tra
 	}
 	defer brokers.Close()
 	err = waitFor(ctx, func(ctx context.Context) error {
-		d, _, err := groups.Describe(ctx, c.store, root, group, brokers, nil)
+		d, _, err := groups.Describe(ctx, c.store, root, group, brokers, nil, groups.Elsewhere{})
 		if err != nil || len(d.Partitions) == 0 || d.Partitions[0].Transaction == nil {
 			return cmp.Or(err, errors.New("the group waits for no transaction"))
 		}

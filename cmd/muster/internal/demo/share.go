@@ -97,7 +97,7 @@ func (s *show) shareGroup(ctx context.Context) error {
 	}
 	see := func(done func(*groups.Facts) bool) error {
 		return waitFor(ctx, func(ctx context.Context) error {
-			d, _, err := groups.Describe(ctx, s.store, root, topic, brokers, brokers)
+			d, _, err := groups.Describe(ctx, s.store, root, topic, brokers, brokers, groups.Elsewhere{})
 			if err != nil {
 				return err
 			}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -137,17 +136,8 @@ func repair(ctx context.Context, c *cli.Command, d *doctor.Doctor, r *doctor.Rep
 // PrintReport prints the findings, the verdict and the possible repairs.
 func PrintReport(w io.Writer, r *doctor.Report, fixed bool) {
 	PrintFindings(w, r, true)
-	word := "healthy"
-	if !r.Healthy {
-		word = "not healthy"
-	}
-	fmt.Fprintf(w, "%s: %s\n", word, ExaminedText(r))
+	fmt.Fprintf(w, "%s: %s\n", r.Verdict(), r.Examined())
 	PrintRepairs(w, r, fixed)
-}
-
-// ExaminedText counts the keys and findings of r.
-func ExaminedText(r *doctor.Report) string {
-	return fmt.Sprintf("%s examined at revision %d, %s", safetext.Count(r.Keys, "key"), r.Revision, safetext.Count(len(r.Findings), "finding"))
 }
 
 // repairState returns how a finding is repaired: none, done, or the flag that it takes.
@@ -171,20 +161,20 @@ func PrintFindings(w io.Writer, r *doctor.Report, all bool) {
 	if len(r.Findings) > 0 {
 		output.Row(w, "SEVERITY", "CODE", "KEY", "REPAIR", "WHAT")
 	}
-	for alike := range safetext.Runs(r.Findings, func(a, b doctor.Finding) bool { return a.Code == b.Code && a.Severity == b.Severity }) {
+	for alike := range safetext.Runs(r.Findings, func(a, b doctor.Finding) bool { return a.Name() == b.Name() && a.Severity == b.Severity }) {
 		for i, f := range alike {
 			if i == shownAlike && !all {
-				output.Row(w, f.Severity, f.Code, "-", "-", fmt.Sprintf("and %d more; -o wide shows all", len(alike)-i))
+				output.Row(w, f.Severity, f.Name(), "-", "-", fmt.Sprintf("and %d more; -o wide shows all", len(alike)-i))
 				break
 			}
-			output.Row(w, f.Severity, f.Code, output.Cell(f.Key), repairState(f), f.What)
+			output.Row(w, f.Severity, f.Name(), output.Cell(f.Key), repairState(f), f.What)
 		}
 	}
-	explained := map[doctor.Code]bool{}
+	explained := map[[2]string]bool{}
 	for _, f := range r.Findings {
-		if !explained[f.Code] && !f.Repaired {
-			explained[f.Code] = true
-			fmt.Fprintf(w, "\n%s: %s.\nwhat to do: %s.\n", f.Code, f.Means, f.Do)
+		if kind := [2]string{f.Name(), string(f.Code)}; !explained[kind] && !f.Repaired {
+			explained[kind] = true
+			fmt.Fprintf(w, "\n%s: %s.\nwhat to do: %s.\n", f.Name(), f.Means, f.Do)
 		}
 		switch {
 		case f.Command == "":
@@ -200,11 +190,8 @@ func PrintFindings(w io.Writer, r *doctor.Report, all bool) {
 	if r.Unsettled > 0 {
 		fmt.Fprintf(w, "%s not counted, because related keys changed during the check\n", safetext.Count(r.Unsettled, "possible problem"))
 	}
-	for _, id := range slices.Sorted(maps.Keys(r.Security)) {
-		// With only --listen-allow, the line would say "--acls off" of a port that is more closed than an open one.
-		if s := r.Security[id]; s.ACLs != "" || s.Listeners != nil {
-			output.Say(w, "daemon %d has %s", id, output.SecurityText(s))
-		}
+	for _, line := range r.Settings() {
+		output.Say(w, "%s", line)
 	}
 }
 

@@ -35,7 +35,8 @@ const boundsPause = 250 * time.Millisecond
 
 // Place is where consume without a group reads. A nil one means everywhere.
 type Place struct {
-	partitions []int32 // nil means all
+	names      []cmdline.PartitionName
+	partitions map[string][]int32 // what the names mean; a topic without an entry is read whole
 	// At most one of these is set.
 	offset, tail *int64
 	period       *Period // it has no start if one of those is set
@@ -153,13 +154,11 @@ func ParsePlace(c *cli.Command, cfg consumer.Config) (*Place, error) {
 	offset := cmp.Or(offsets...).value
 	place := &Place{period: period}
 	for _, value := range c.StringSlice("partition") {
-		for text := range strings.SplitSeq(value, ",") {
-			n, err := strconv.ParseUint(strings.TrimSpace(text), 10, 31)
-			if err != nil {
-				return nil, cmdline.WrongUse("--partition %q: want the number of a partition, from 0", value)
-			}
-			place.partitions = append(place.partitions, int32(n))
+		names, err := cmdline.ParsePartitions("--partition", value)
+		if err != nil {
+			return nil, err
 		}
+		place.names = append(place.names, names...)
 	}
 	switch n, err := strconv.ParseInt(offset, 10, 64); {
 	case c.IsSet("tail"):
@@ -185,7 +184,11 @@ func ParsePlace(c *cli.Command, cfg consumer.Config) (*Place, error) {
 
 // Ignores reports whether the user has left p out.
 func (place *Place) Ignores(p registry.Partition) bool {
-	return place != nil && place.partitions != nil && !slices.Contains(place.partitions, p.Number)
+	if place == nil || place.partitions[p.Topic] == nil {
+		return false
+	}
+	_, chosen := slices.BinarySearch(place.partitions[p.Topic], p.Number)
+	return !chosen
 }
 
 // Starts returns the offset at which each partition starts, or nil if auto.offset.reset decides.
@@ -265,7 +268,7 @@ func (place *Place) partitionsOf(ctx context.Context, cl *connect.Client, topic 
 	case rec.NoLog:
 		return nil, fmt.Errorf("topic %s: %w", topic, consumer.ErrNoLog)
 	}
-	for _, n := range place.partitions {
+	for _, n := range place.partitions[topic] {
 		if _, exists := rec.Partitions[n]; !exists {
 			return nil, fmt.Errorf("topic %s has no partition %d, only %s", topic, n, safetext.Ranges(slices.Sorted(maps.Keys(rec.Partitions))))
 		}

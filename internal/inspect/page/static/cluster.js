@@ -1,15 +1,16 @@
-// The view of daemons, topics and the doctor's findings.
+// The view of the status, the daemons, the members of etcd and the topics.
 
-import { at, since } from './clock.js';
-import { commandLine, copyButton } from './copy.js';
+import { since } from './clock.js';
+import { copyButton } from './copy.js';
 import { byId, fill, h } from './dom.js';
 import { count, number, sentence } from './format.js';
 import { List } from './list.js';
 import { summary } from './overview.js';
-import { cell, commandCell, groupLink, rowHead, status } from './parts.js';
+import { cell, commandCell, rowHead, status } from './parts.js';
+import { renderVerdict } from './verdict.js';
 
-const findings = new List('findings', findingCard);
 const daemons = new List('daemons', daemonRow);
+const etcdMembers = new List('etcd-members', etcdRow);
 const topics = new List('topics', topicRow, 100);
 
 /**
@@ -17,24 +18,35 @@ const topics = new List('topics', topicRow, 100);
  * @param {import('./types.js').Frame} frame
  */
 export function render(store, frame) {
-  const doctor = store.single('doctor');
   const inventory = store.single('inventory');
-  findings.update(store.list('findings'));
-  if (doctor) fill(byId('doctor'), verdict(doctor, store.list('findings').map(([, f]) => f)));
-  const noQuorum = frame.causes?.[0].kind === 'no_quorum';
-  if (noQuorum) fill(byId('cluster-summary'), summary(frame));
-  if (!inventory || noQuorum) return;
+  const etcd = store.single('etcd');
+  if (!inventory || !etcd) return;
   const [daemonRows, topicRows] = [store.list('daemons'), store.list('topics')];
-  const down = daemonRows.filter(([, d]) => d.down).length;
-  const silent = daemonRows.filter(([, d]) => d.trouble).length - down;
-  const away = [down > 0 && `${down} down`, silent > 0 && `${silent} silent`].filter(Boolean).join(', ');
-  fill(byId('cluster-summary'), inventory.problem ? 'The cluster cannot be read'
-    : `${count(daemonRows.length, 'daemon')}${away && ` (${away})`}, ${count(topicRows.length, 'topic')}`);
-  fill(byId('cluster-kafka'), inventory.kafka !== undefined && kafkaNote(inventory.kafka, daemonRows.map(([, d]) => d)));
+  const all = daemonRows.map(([, d]) => d);
+  const read = inventory.at > 0 && !inventory.problem;
+  renderVerdict(store, frame);
+  fill(byId('cluster-summary'), frame.causes?.[0].kind === 'no_quorum' ? summary(frame)
+    : read ? census(all, topicRows.length) : inventory.problem ? 'The cluster cannot be read' : 'Reading the cluster…');
+  fill(byId('cluster-kafka'), inventory.kafka !== undefined && kafkaNote(inventory.kafka, all));
   fill(byId('cluster-problem'), inventory.problem);
   daemons.update(daemonRows);
+  etcdMembers.update(store.list('etcd-members'));
+  fill(byId('etcd-note'), sentence(etcd.problem), copyButton(etcd.command));
   topics.update(topicRows);
-  fill(byId('no-topics'), topicRows.length === 0 && !inventory.problem && 'No topics yet. Create one with: muster topics create NAME');
+  fill(byId('no-topics'), topicRows.length === 0 && (read ? 'No topics yet. Create one with: muster topics create NAME' : 'The topics are unknown.'));
+}
+
+/**
+ * "3 daemons (1 down), 2 topics"
+ * @param {import('./types.js').Daemon[]} all
+ * @param {number} topicCount
+ */
+function census(all, topicCount) {
+  const away = ['down', 'silent'].flatMap((state) => {
+    const n = all.filter((d) => d.state === state).length;
+    return n > 0 ? [`${n} ${state}`] : [];
+  }).join(', ');
+  return `${count(all.length, 'daemon')}${away && ` (${away})`}, ${count(topicCount, 'topic')}`;
 }
 
 /**
@@ -42,54 +54,34 @@ export function render(store, frame) {
  * @param {import('./types.js').Daemon[]} all
  */
 function kafkaNote(id, all) {
-  const answering = all.filter((d) => !d.trouble);
+  const answering = all.filter((d) => d.state === 'up');
   const cut = answering.filter((d) => d.noKafka).length;
-  const state = cut === 0 ? status('good', 'The daemons reach Kafka.')
-    : status('bad', cut === answering.length ? 'No daemon reaches Kafka.' : `Kafka does not answer ${count(cut, 'daemon')}.`);
+  const state = answering.length === 0 ? status('idle', 'It is unknown whether the daemons reach Kafka.')
+    : cut === 0 ? status('good', 'The daemons reach Kafka.') : status('bad', cut === answering.length ? 'No daemon reaches Kafka.' : `Kafka does not answer ${count(cut, 'daemon')}.`);
   return h('span', '', state, h('span', 'quiet', ' The records are in the Kafka cluster ', h('span', 'name', id), '.'));
-}
-
-/**
- * @param {import('./types.js').Examination} e
- * @param {import('./types.js').Finding[]} shown the gravest first
- */
-function verdict(e, shown) {
-  if (!e.at) {
-    return h('p', '', status('idle', 'Examining the registry…'), h('span', 'quiet', ' If something looks wrong, the doctor looks again, which takes up to a minute.'));
-  }
-  const result = e.problem ? status('bad', `The examination failed: ${e.problem}.`)
-    : e.healthy ? status('good', e.findings ? `Nothing is wrong; ${count(e.findings, 'notice')}.` : 'Nothing is wrong.')
-      : status(shown[0]?.severity === 'error' ? 'bad' : 'warn', `${count(e.findings, 'finding')}.`);
-  return h('p', '', result,
-    h('span', 'quiet', e.problem ? ' Tried at ' : ` Examined ${count(e.keys, 'key')} at `, at(e.at), '.',
-      e.unsettled > 0 && ` ${number(e.unsettled)} could not be judged while things were changing.`,
-      e.findings > shown.length && ` The first ${shown.length} are shown.`,
-      e.busy && ' Examining again…'),
-    copyButton(e.command));
-}
-
-/** @param {import('./types.js').Finding} f */
-function findingCard(f) {
-  const tone = f.severity === 'error' ? 'bad' : f.severity === 'warning' ? 'warn' : 'idle';
-  return h('li', `card ${f.severity}`, h('div', 'trouble',
-    h('p', 'what', status(tone, `${f.severity}: `, f.groupId !== '' && groupLink(f.groupId, f.group), f.groupId !== '' && ': ', f.what || f.code)),
-    h('p', 'when', f.code),
-    h('div', 'why',
-      h('p', '', sentence(f.means), f.path !== '/' && h('span', 'quiet name', ` ${f.path}`)),
-      h('p', '', h('strong', '', 'What to do: '), `${f.do}.`)),
-    commandLine(f.command)));
 }
 
 /** @param {import('./types.js').Daemon} d */
 function daemonRow(d) {
   const why = d.trouble || d.noKafka;
-  return h('tr', why ? 'needy' : '',
+  const state = d.state === 'unasked' ? status('idle', 'unknown')
+    : d.state !== 'up' ? status('bad', d.state) : d.noKafka ? status('bad', 'cannot reach Kafka') : status('good', 'answers');
+  return h('tr', why || d.state === 'down' ? 'needy' : '',
     rowHead(`daemon ${d.id}`),
-    cell('', 'state', why ? status('bad', d.down ? 'down' : d.trouble ? 'silent' : 'cannot reach Kafka') : status('good', 'answers'), !!why && !d.down && h('span', 'detail', why)),
+    cell('', 'state', state, !!why && h('span', 'detail', why)),
     cell('', 'name', d.address || '–'),
     cell('partitions led', 'num', number(d.leads)),
-    cell('age', 'num', d.down ? '–' : since(d.since)),
+    cell('age', 'num', since(d.since)),
     commandCell(d.command));
+}
+
+/** @param {import('./types.js').EtcdMember} m */
+function etcdRow(m) {
+  return h('tr', '',
+    rowHead(h('span', 'name', m.name)),
+    cell('', m.role === 'leader' ? 'strong' : '', m.role),
+    cell('', 'name', m.peer),
+    cell('answers', 'state', status(m.answers === 'yes' ? 'good' : 'warn', m.answers)));
 }
 
 /** @param {import('./types.js').Topic} t */

@@ -5,19 +5,18 @@ import { commandLine, copyButton } from './copy.js';
 import { byId, fill, h, show } from './dom.js';
 import { count, number, sentence } from './format.js';
 import { List } from './list.js';
-import { cell, commandCell, groupLink, rowHead, status } from './parts.js';
+import { cell, commandCell, groupLink, places as labels, rowHead, status } from './parts.js';
 
 /** @typedef {import('./types.js').Estate} Estate */
 /** @typedef {import('./types.js').Place} Place */
 
-/** @type {Record<Place, string>} in the order of the way */
-const labels = { zookeeper: 'in ZooKeeper', split: 'split', muster: 'at Muster', kafka: 'at Kafka' };
 const places = /** @type {Place[]} */ (Object.keys(labels));
 const shownHosts = 3;
 const tones = /** @type {const} */ ({ intact: 'good', gap: 'bad', unknown: 'warn' });
 
 const active = new List('active-groups', row, 100);
 const idle = new List('idle-groups', row, 0);
+const spouts = new List('spouts', spoutRow, 100);
 
 /** @param {import('./store.js').Store} store */
 export function render(store) {
@@ -30,8 +29,7 @@ export function render(store) {
   show(byId('estate'), total > 0);
   drawBar(e);
   fill(byId('cutover-notes'),
-    ...e.first.map((text) => h('p', '', status('warn', sentence(text)))),
-    ...e.unknown.map((text) => h('p', 'note', sentence(text))),
+    ...e.remarks.map((r) => (r.grave ? h('p', '', status('warn', sentence(r.text))) : h('p', 'note', sentence(r.text)))),
     e.omitted > 0 && h('p', 'note', `Not listed: ${count(e.omitted, 'group')}. The command has all.`));
   const rows = store.list('places');
   const [activeRows, idleRows] = [rows.filter(([, g]) => !g.idle), rows.filter(([, g]) => g.idle)];
@@ -39,13 +37,16 @@ export function render(store) {
   idle.update(idleRows);
   show(byId('active-section'), activeRows.length > 0);
   show(byId('idle-section'), idleRows.length > 0);
-  fill(byId('idle-note'), e.takeIdle !== '' && h('div', '',
-    h('p', 'note', 'An idle group may be a job that runs rarely. Move those in ZooKeeper before it is switched off:'), commandLine(e.takeIdle)));
+  fill(byId('idle-note'), commandLine(e.takeIdle));
+  spouts.update(store.list('spouts'));
+  show(byId('spouts-section'), store.list('spouts').length > 0);
 }
 
 /** @param {Estate} e */
 function verdict(e) {
-  return h('p', '', e.problem ? status('bad', sentence(e.problem)) : status(e.released ? 'good' : 'idle', sentence(e.verdict)),
+  const warned = e.released && e.remarks.some((r) => r.grave);
+  const words = warned ? `${sentence(e.verdict)} Read the warnings below first.` : sentence(e.verdict);
+  return h('p', '', e.problem ? status('bad', sentence(e.problem)) : status(warned ? 'warn' : e.released ? 'good' : 'idle', words),
     h('span', 'quiet', ' Surveyed at ', at(e.at), '.'), copyButton(e.command));
 }
 
@@ -65,7 +66,7 @@ function drawBar(e) {
 /** @param {import('./types.js').Placed} g */
 function row(g) {
   return h('tr', g.blockedBy.length > 0 && !g.idle ? 'needy' : '',
-    rowHead(g.id ? groupLink(g.id, g.name) : h('span', 'name', g.name),
+    rowHead(groupLink(g.id, g.name),
       h('span', 'detail', [g.clients.join(', '), g.phase && `phase ${g.phase}`].filter(Boolean).join('; '))),
     cell('', '', h('span', `place at-${g.at}`, labels[g.at])),
     side('ZooKeeper', g.sides[0]), side('Muster', g.sides[1]), side('Kafka', g.sides[2]),
@@ -75,6 +76,18 @@ function row(g) {
       ...g.blockedBy.map((o) => h('span', 'detail', status('bad', o.kind), `: ${o.what}; ${o.do}.`)),
       ...g.moves.map((m) => h('span', 'detail', status(tones[m.result], sentence(m.summary)), ' ', m.at > 0 && ago(m.at)))),
     commandCell(g.command));
+}
+
+/** @param {import('./types.js').Spout} s */
+function spoutRow(s) {
+  return h('tr', '',
+    rowHead(h('span', 'name', s.path)),
+    cell('', '', h('span', `place at-${s.at}`, labels[s.at])),
+    cell('topology', 'name', s.topology),
+    cell('topics', 'name', s.topics),
+    cell('partitions', 'num', number(s.partitions)),
+    cell('last commit', '', s.lastCommit ? ago(s.lastCommit) : '–'),
+    cell('next', 'next', s.next || '–'));
 }
 
 /**

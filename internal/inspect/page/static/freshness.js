@@ -38,7 +38,7 @@ export function heard(frame) {
   fill(byId('brand-name'), cluster || 'Muster');
   const left = frame.at + freshMs - frame.now;
   if (frame.causes?.[0].kind === 'no_quorum') {
-    paint(false, 'the daemon cannot read the registry', true);
+    paint(false, `the daemon cannot read the registry, because etcd ${frame.causes[0].what}`, true);
     expireIn(freshMs, 'the daemon does not answer');
   } else if (frame.problem) {
     lost(`the daemon cannot read the registry: ${frame.problem}`);

@@ -4,11 +4,11 @@ import { current, go, href } from './address.js';
 import { at, since } from './clock.js';
 import { copyButton } from './copy.js';
 import { byId, fill, h, show } from './dom.js';
-import { count, duration, number } from './format.js';
+import { count, duration, number, sentence } from './format.js';
 import { List } from './list.js';
 import { migration } from './migration.js';
 import {
-  cell, commandCell, doneIn, forgetHues, groupLag, groupMembers, groupOwned, groupState, groupTrend, lagTime, lastCommit, loss, member, placement,
+  cell, commandCell, doneIn, forgetHues, groupLag, groupOwned, groupState, groupTrend, lagTime, lastCommit, loss, member, placement, places,
   rowHead, stateName, status, trouble,
 } from './parts.js';
 import { renderPicture } from './picture.js';
@@ -58,7 +58,7 @@ export function render(store) {
   const g = head.group;
   fill(byId('group-name'), h('span', 'name', head.name));
   fill(byId('group-state'), g !== null && groupState(g));
-  fill(byId('group-head'), ...(g ? facts(g, head) : [unknownGroup()]));
+  fill(byId('group-head'), ...(g ? facts(g, head) : [unknownGroup(head.problem)]));
   fill(byId('migration'), ...migration(g ? store.single('migration') : undefined));
   show(byId('group-body'), g !== null);
   if (!g) return;
@@ -75,14 +75,14 @@ export function render(store) {
   renderPlot(store.single('plot'));
   const note = (/** @type {'members' | 'partitions' | 'moves'} */ name, /** @type {string} */ text) =>
     fill(byId(`no-${name}`), store.list(name).length === 0 && text);
-  note('members', g.state === 'unknown' ? 'The members are unknown, because the coordinator does not answer.'
-    : g.atKafka ? 'The group has no members at Muster. Its clients read at Kafka itself.' : 'No consumer is running in this group.');
+  note('members', g.members === null ? 'The members are unknown.' : 'No consumer is running in this group.');
   note('partitions', 'The group has no partitions and no offsets.');
   note('moves', g.lastMove ? 'Reading the moves…' : 'No move is on record.');
 }
 
-function unknownGroup() {
-  return h('p', 'empty', 'There is no such group. It will appear here when a consumer joins it or commits an offset. ',
+/** @param {string} [problem] why it is unknown whether the group exists */
+function unknownGroup(problem) {
+  return h('p', 'empty', problem ? `${sentence(problem)} ` : 'There is no such group. It will appear here when a consumer joins it or commits an offset. ',
     h('a', { href: href({ group: '', order: '' }) }, 'Show all groups'));
 }
 
@@ -93,12 +93,12 @@ function unknownGroup() {
 function facts(g, head) {
   const fact = (/** @type {string} */ name, /** @type {import('./dom.js').Child[]} */ ...value) => h('div', '', h('dt', '', name), h('dd', '', ...value));
   return [
-    h('p', 'about', [kinds.get(g.kind), head.strategy, g.troubles.length > 0 && stateName(g)].filter(Boolean).join(' · '), copyButton(g.command)),
+    h('p', 'about', [g.at === undefined && kinds.get(g.kind), head.strategy, g.troubles.length > 0 && stateName(g)].filter(Boolean).join(' · '), copyButton(g.command)),
     g.troubles.length > 0 && h('div', 'card', ...g.troubles.map((t) => trouble('This group', t))),
     head.loss !== undefined && h('div', 'card warning', loss('This group', head.loss)),
     g.waitsFor !== undefined && h('p', 'remark', status('warn', `This group is blocked by ${g.waitsFor}. `, h('a', { href: href({ group: '', order: '' }) }, 'See what is wrong'))),
     h('dl', 'facts',
-      fact('Members', groupMembers(g)),
+      fact('Members', number(g.members)),
       fact(g.kind === 'share' ? 'Partitions assigned' : 'Partitions owned', groupOwned(g)),
       fact('Lag', groupLag(g)),
       fact('Oldest unread record', lagTime(g, 'at least') || '–'),
@@ -109,7 +109,7 @@ function facts(g, head) {
         fact('Redelivered', number(head.records.redelivered)),
         fact('Dead-lettered', number(head.records.given_up)),
       ] : [])),
-    head.inKafka !== undefined && h('p', 'remark', h('strong', '', 'In Kafka: '), `${head.inKafka}.`),
+    ...head.where.map((text) => h('p', 'remark', sentence(text))),
     ...(head.placements ?? []).map((p) => h('p', 'remark', status('idle', ...placement(p)))),
     ...head.notes.map((text) => h('p', 'remark', status('warn', text))),
   ];
@@ -124,13 +124,15 @@ function isNeedy(row) {
 function memberRow(m) {
   return h('tr', isNeedy(m) ? 'needy' : '',
     rowHead(member(m.label), m.label !== m.id && h('span', 'detail name', m.id),
+      m.at !== undefined && h('span', 'detail', places[m.at]),
       m.kind !== undefined && h('span', 'detail', memberKinds.get(m.kind) ?? m.kind),
       m.client !== undefined && h('span', 'detail name', `client ${m.client}`),
       !!m.reserved && h('span', 'detail', status('idle', 'reserved')),
       !!m.drained && h('span', 'detail', status('idle', m.stopping ? 'stopping' : 'drained')),
       m.failing !== undefined && h('span', 'detail', status('bad', `failing on ${count(m.failing, 'partition')}`)),
       !!m.stalled && h('span', 'detail', status('bad', 'stalled'))),
-    cell('host', 'name', m.host ? h('span', 'word', m.host) : '–', m.address !== undefined && h('span', 'detail name', h('span', 'word', m.address))),
+    cell('host', 'name', m.host ? h('span', 'word', m.host) : '–', m.pid !== undefined && h('span', 'detail', `pid ${m.pid}`),
+      m.address !== undefined && h('span', 'detail name', h('span', 'word', m.address))),
     cell('owns', '', m.partitions || 'nothing', m.owns > 8 && h('span', 'quiet', ` (${number(m.owns)})`)),
     cell('lag', m.lag ? 'num strong' : 'num', number(m.lag)),
     cell('age', 'num', since(m.since)),
@@ -139,7 +141,7 @@ function memberRow(m) {
 
 /** @param {Partition} p */
 function isTroubled(p) {
-  return isNeedy(p) || Boolean(p.slowest || p.overdue || p.problem) || (p.lag ?? 0) < 0;
+  return isNeedy(p) || Boolean(p.also || p.slowest || p.overdue || p.problem) || (p.lag ?? 0) < 0;
 }
 
 /** @param {Partition} p */
@@ -151,8 +153,10 @@ function partitionRow(p) {
           : p.neverCommitted ? status('idle', p.share ? 'never fetched' : 'never committed')
             : (p.lag ?? 0) < 0 && status('bad', 'past the end of the log');
   return h('tr', isNeedy(p) ? 'needy' : '',
-    rowHead(h('span', 'word', `${p.topic} ${p.partition}`)),
+    rowHead(h('span', 'word', `${p.topic}:${p.partition}`)),
     cell('', 'state', ...readers(p),
+      p.also !== undefined && h('span', 'detail', status('bad', `also owned by ${p.also}`)),
+      p.stores !== undefined && h('span', 'detail', p.stores),
       !!p.failing && h('span', 'detail', status('bad', p.failure ? `failing: ${p.failure}` : 'failing')),
       !!p.overtaken && h('span', 'detail', status('bad', 'the log starts after this offset')),
       !!p.slowest && h('span', 'detail', status('warn', 'falls behind most')),
@@ -170,8 +174,9 @@ function partitionRow(p) {
  * The owner of a partition, or what the members of a share group do with it.
  * @param {Partition} p
  */
-function readers({ owner, share }) {
-  if (!share) return [member(owner)];
+function readers({ owner, host, unknown, share }) {
+  if (unknown) return [status('warn', 'unknown')];
+  if (!share) return [member(owner), host !== undefined && h('span', 'quiet name', ` on ${host}`)];
   const { members, records } = share;
   return [
     count(members, 'member'),

@@ -60,8 +60,9 @@ export class List {
     arrange(this.#parent, Array.from(items.values(), (item) => item.node), used);
     if (this.#more) {
       show(this.#more, rows.length > this.#limit);
-      const fewer = this.#limit > 0 ? `Show only the first ${this.#limit}` : 'Hide them';
-      fill(this.#more, this.#expanded ? fewer : `Show all ${number(rows.length)} ${this.#parent.id.replace('-', ' ')}`);
+      const nouns = this.#parent.id.replace('-', ' ');
+      const all = rows.length === 1 ? `Show the ${nouns.slice(0, -1)}` : `Show all ${number(rows.length)} ${nouns}`;
+      fill(this.#more, !this.#expanded ? all : this.#limit > 0 ? `Show only the first ${this.#limit}` : 'Hide');
     }
   }
 

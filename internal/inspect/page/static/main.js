@@ -9,6 +9,7 @@ import { byId, show } from './dom.js';
 import * as freshness from './freshness.js';
 import * as group from './group.js';
 import * as overview from './overview.js';
+import { restoreScroll } from './scroll.js';
 import { Store } from './store.js';
 import { follow } from './stream.js';
 
@@ -75,13 +76,14 @@ function receive(next) {
 /** @param {import('./types.js').Frame} f */
 function verdict(f) {
   const plotStep = view === 'group' && Math.floor(f.now / 15_000); // the plot moves on while the lag stands still
-  return JSON.stringify([plotStep, f.groups, f.needy, f.waiting, f.causes, f.unknown, f.cutover]);
+  return JSON.stringify([plotStep, f.groups, f.needy, f.waiting, f.causes, f.unknown, f.risk, f.cutover]);
 }
 
 function render() {
   if (!frame) return;
   show(byId('to-cutover'), view === 'cutover' || frame.cutover === true);
   views[view].render(store, frame);
+  restoreScroll();
   const subject = { overview: '', group: store.single('head')?.name, cluster: 'Cluster', cutover: 'Cut-over' }[view];
   freshness.setTitle([subject, overview.summary(frame), 'Muster'].filter(Boolean).join(' · '));
 }

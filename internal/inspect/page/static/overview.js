@@ -1,13 +1,15 @@
 // The view of all groups.
 
 import { current, go, href } from './address.js';
+import { renderChanges } from './changes.js';
 import { ago } from './clock.js';
 import { byId, fill, h, show } from './dom.js';
+import { matcher } from './filter.js';
 import { count, number, sentence } from './format.js';
 import { List } from './list.js';
 import {
-  cell, commandCell, doneIn, groupLag, groupLink, groupMembers, groupOwned, groupState, groupTrend, lagTime, lastCommit, loss, placement, rowHead, stateName,
-  status, trouble,
+  cell, commandCell, doneIn, groupLag, groupLink, groupOwned, groupState, groupTrend, lagTime, lastCommit, loss, placement, risk, rowHead, stateName,
+  status, subject, trouble,
 } from './parts.js';
 
 /** @typedef {import('./types.js').Group} Group */
@@ -79,11 +81,6 @@ function census({ groups, needy, waiting }) {
     (needy > 0 || waiting === 0) && `${needy ? number(needy) : 'none'} unhealthy`].filter(Boolean).join(', ');
 }
 
-/** @param {import('./types.js').Cause} cause */
-function subject(cause) {
-  return cause.subject.replace(/^daemon/, 'Daemon');
-}
-
 /** Sets the controls from the address. */
 export function readAddress() {
   const address = current();
@@ -103,8 +100,9 @@ export function readAddress() {
 export function render(store, frame) {
   const all = store.list('groups');
   const needy = all.filter(([, g]) => g.troubles.length);
-  const words = filter.value.toLowerCase().split(/\s+/).filter(Boolean);
-  shown = words.length ? all.filter(([, g]) => matches(g, words)) : all;
+  const filtered = filter.value.trim() !== '';
+  const matches = matcher(filter.value, searched);
+  shown = filtered ? all.filter(([, g]) => matches(g)) : all;
   const order = orders.get(sort.value);
   if (order) shown.sort(([, a], [, b]) => order(a, b));
 
@@ -115,10 +113,12 @@ export function render(store, frame) {
   fill(byId('unknown'), ...(frame.unknown ?? []).map((text) => h('p', '', sentence(text))));
   cards.update(noQuorum ? [] : needy.slice(0, maxCards));
   fill(byId('more-needy'), !noQuorum && needy.length > maxCards && `And ${number(needy.length - maxCards)} more, marked "unhealthy" in the list.`);
+  fill(byId('risk'), risk(frame.risk));
+  renderChanges(store);
   losses.update(store.list('losses'));
   placements.update(store.list('placements'));
   show(byId('all'), all.length > 0);
-  fill(byId('matches'), words.length > 0 && `${number(shown.length)} of ${number(all.length)}`,
+  fill(byId('matches'), filtered && `${number(shown.length)} of ${number(all.length)}`,
     frame.omitted > 0 && ` (${number(frame.omitted)} more are beyond the daemon's limit)`);
   drawRows();
   fill(byId('no-groups'), all.length === 0 ? noGroups() : shown.length === 0 && noMatch());
@@ -147,12 +147,12 @@ function drawRows() {
 }
 
 /**
+ * What the filter searches beside the names.
  * @param {Group} g
- * @param {string[]} words
  */
-function matches(g, words) {
-  const text = [g.name, stateName(g), g.placed ?? '', g.trend, g.troubles.length ? 'unhealthy' : '', g.waitsFor ? 'blocked' : '', ...g.topics].join('\n').toLowerCase();
-  return words.every((word) => text.includes(word));
+function searched(g) {
+  const healthy = g.troubles.length === 0 && !g.waitsFor && g.state !== 'unknown';
+  return [row(g), card(g), stateName(g), g.placed ?? '', healthy && 'healthy'];
 }
 
 function noGroups() {
@@ -162,7 +162,7 @@ function noGroups() {
 }
 
 function noMatch() {
-  return h('p', '', `No group matches “${filter.value}”. The filter looks at names, topics, states and trends. `,
+  return h('p', '', `No group matches “${filter.value}”. The filter looks at names, topics, and the words in the list and in the problems. `,
     h('a', { href: href({ filter: '' }) }, 'Show all groups'));
 }
 
@@ -186,12 +186,12 @@ function row(g) {
   return h('tr', g.troubles.length ? 'needy' : '',
     rowHead(groupLink(g.id, g.name), g.migration === 'dual' && h('span', 'tag', 'migrating')),
     cell('', 'state', groupState(g)),
-    cell('members', 'num', groupMembers(g)),
+    cell('members', 'num', number(g.members)),
     cell('owned', 'num', groupOwned(g)),
     cell('lag', g.lag ? 'num strong' : 'num', groupLag(g)),
     cell('lag time', 'num', lagTime(g)),
     cell('', g.lag ? 'trend' : 'trend quiet', groupTrend(g), doneIn(g)),
     cell('last commit', '', lastCommit(g)),
-    g.lastMove ? cell('last move', 'cause', ago(g.lastMove), ' ', h('span', { class: 'quiet', title: g.lastCause }, g.lastCause)) : cell('', 'cause'),
+    g.lastMove ? cell('last move', 'cause', ago(g.lastMove), ' ', h('span', 'quiet', g.lastCause)) : cell('', 'cause'),
     commandCell(g.command));
 }

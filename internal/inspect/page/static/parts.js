@@ -3,10 +3,13 @@
 import { ago, at, atLeastSince, since, until } from './clock.js';
 import { commandLine, copyButton } from './copy.js';
 import { h } from './dom.js';
-import { number } from './format.js';
+import { number, sentence } from './format.js';
 
 /** @typedef {import('./dom.js').Child} Child */
 /** @typedef {import('./types.js').Group} Group */
+
+/** @type {Record<import('./types.js').Place, string>} in the order of the way */
+export const places = { zookeeper: 'in ZooKeeper', split: 'split', muster: 'at Muster', kafka: 'at Kafka' };
 
 /**
  * Words with a mark. Each tone has its own shape as well as its own colour.
@@ -50,13 +53,13 @@ export function groupLink(id, name) {
 export function groupState(g) {
   if (g.troubles.length) return status('bad', 'unhealthy');
   if (g.waitsFor) return status('warn', 'blocked');
-  const atRest = g.state === 'empty' || g.state === 'reserved';
+  const atRest = g.at !== undefined || g.state === 'empty' || g.state === 'reserved';
   return status(g.state === 'stable' ? 'good' : atRest ? 'idle' : 'warn', g.placed ? `${stateName(g)}, ${g.placed}` : stateName(g));
 }
 
 /** @param {Group} g */
 export function stateName(g) {
-  return g.atKafka ? 'at Kafka' : g.state;
+  return g.at === undefined ? g.state : places[g.at];
 }
 
 /** @param {Group} g */
@@ -94,11 +97,6 @@ export function groupLag(g) {
 }
 
 /** @param {Group} g */
-export function groupMembers(g) {
-  return g.state === 'unknown' ? '–' : number(g.members);
-}
-
-/** @param {Group} g */
 export function groupOwned(g) {
   return g.partitions ? `${number(g.owned)} of ${number(g.partitions)}` : '–';
 }
@@ -122,9 +120,22 @@ export function trouble(subject, t) {
   return h('div', 'trouble',
     h('p', 'what', status('bad', subject, ` ${t.what}`)),
     t.since > 0 && h('p', 'when', 'since ', at(t.since), ...age),
-    h('p', 'tag', t.kind),
+    h('p', 'tag', t.name),
     h('p', 'why', t.why),
     commandLine(t.command));
+}
+
+/** @param {import('./types.js').Cause} cause */
+export function subject(cause) {
+  return cause.subject.replace(/^daemon/, 'Daemon');
+}
+
+/** @param {import('./types.js').Risk | undefined} r */
+export function risk(r) {
+  return r !== undefined && h('div', 'card warning', h('div', 'trouble',
+    h('p', 'what', status('warn', sentence(r.what))),
+    h('p', 'why', `${sentence(r.do).slice(0, -1)}:`),
+    commandLine(r.command)));
 }
 
 /**

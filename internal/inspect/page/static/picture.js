@@ -23,7 +23,7 @@ export function renderPicture(picture) {
 
 /** @param {import('./types.js').Track} track */
 function trackHead({ topic, numbers }) {
-  return h('th', { scope: 'row', title: `${topic} ${numbers}` }, h('span', 'track', h('span', 'quiet', topic), ' ', h('span', '', numbers)));
+  return h('th', { scope: 'row', title: `${topic}:${numbers}` }, h('span', 'track', h('span', 'quiet', topic), h('span', '', `:${numbers}`)));
 }
 
 /** @param {{time: number, cause: string}} c */

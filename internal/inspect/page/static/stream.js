@@ -50,7 +50,7 @@ async function read(query, signal, onFrame) {
   const served = response.headers.get('Muster-Build');
   if (!response.ok || !served) {
     const text = response.headers.get('Content-Type')?.startsWith('text/plain') ? await response.text().catch(() => '') : '';
-    return text.trim().slice(0, 200) || lost; // a proxy's error page would say nothing useful
+    return text.trim().slice(0, 500) || lost; // a proxy's error page would say nothing useful
   }
   if ((build ||= served) !== served) location.reload();
 

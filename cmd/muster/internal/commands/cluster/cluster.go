@@ -9,7 +9,6 @@ import (
 	"io"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/urfave/cli/v3"
@@ -45,26 +44,6 @@ func Command() *cli.Command {
 	}
 }
 
-type etcdMember struct {
-	ID       string   `json:"id"`
-	Name     *string  `json:"name"` // null until it has started
-	Role     string   `json:"role"` // leader, voter or learner
-	PeerURLs []string `json:"peer_urls"`
-	Answers  bool     `json:"answers"` // it has answered this command
-	// Runs is null if the member has not answered, since its address may merely be out of reach from here.
-	Runs *bool `json:"runs"`
-}
-
-// runs returns whether a member runs, or nil if that is unknown.
-func runs(m registry.QuorumMember) *bool {
-	if answers, neverStarted := m.Committed >= 0, m.Name == ""; answers || neverStarted {
-		return &answers
-	}
-	return nil
-}
-
-func memberID(m registry.QuorumMember) string { return strconv.FormatUint(m.ID, 16) }
-
 func listMembers(ctx context.Context, c *cli.Command) error {
 	if err := cmdline.NoArguments(c); err != nil {
 		return err
@@ -77,25 +56,11 @@ func listMembers(ctx context.Context, c *cli.Command) error {
 		if err != nil {
 			return err
 		}
-		list := make([]etcdMember, len(q.Members))
-		for i, m := range q.Members {
-			list[i] = etcdMember{ID: memberID(m), Role: "voter", PeerURLs: m.PeerURLs, Answers: m.Committed >= 0, Runs: runs(m)}
-			if m.Name != "" {
-				list[i].Name = &m.Name
-			}
-			if m.Learner {
-				list[i].Role = "learner"
-			}
-		}
-		list[q.Leader].Role = "leader"
+		list := daemons.EtcdMembers(q)
 		return output.Show(c, list, func(w io.Writer) {
 			output.Row(w, "NAME", "ID", "ROLE", "PEER", "ANSWERS")
 			for _, m := range list {
-				answers := "unknown from here"
-				if m.Runs != nil {
-					answers = output.YesNo(m.Answers)
-				}
-				output.Row(w, output.Or(m.Name, "-"), m.ID, m.Role, strings.Join(m.PeerURLs, ","), answers)
+				output.Row(w, output.Or(m.Name, "-"), m.ID, m.Role, strings.Join(m.PeerURLs, ","), m.AnswersText())
 			}
 		})
 	})
@@ -172,7 +137,7 @@ func findMember(members []registry.QuorumMember, name string) (registry.QuorumMe
 		return err == nil && strings.EqualFold(u.Hostname(), name)
 	}
 	for _, m := range members {
-		if memberID(m) == name || (m.Name == name && name != "") {
+		if daemons.MemberID(m) == name || (m.Name == name && name != "") {
 			named = append(named, m)
 		} else if slices.ContainsFunc(m.PeerURLs, hasHost) {
 			hosted = append(hosted, m)
@@ -200,7 +165,7 @@ func removeFromEtcd(ctx context.Context, c *cli.Command, cl *connect.Client, nam
 	if err != nil {
 		return err
 	}
-	running := runs(found)
+	running := daemons.Runs(found)
 	if mayRun := running == nil || *running; mayRun && terminal.Is(c.Reader) {
 		state := "is running, and its daemon will end"
 		if running == nil {
@@ -214,7 +179,7 @@ func removeFromEtcd(ctx context.Context, c *cli.Command, cl *connect.Client, nam
 	var silent []string
 	for _, m := range q.Members {
 		if m.Committed < 0 && !m.Learner {
-			silent = append(silent, cmp.Or(m.Name, memberID(m)))
+			silent = append(silent, cmp.Or(m.Name, daemons.MemberID(m)))
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*connect.CallLimit)

@@ -119,7 +119,7 @@ func describeMissingNodes(members []registry.QuorumMember, running int) error {
 	text := fmt.Sprintf("only %d of %d nodes run: start the others with their current folders", running, len(members))
 	for _, m := range members {
 		if m.Committed < 0 {
-			name := safetext.ShellWord(cmp.Or(m.Name, memberID(m)))
+			name := safetext.ShellWord(cmp.Or(m.Name, daemons.MemberID(m)))
 			text += fmt.Sprintf("; if %s at %s is lost, run: muster cluster remove %[1]s", name, strings.Join(m.PeerURLs, ","))
 		}
 	}

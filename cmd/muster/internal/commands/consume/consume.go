@@ -36,7 +36,7 @@ func Command() *cli.Command {
 		&cli.StringSliceFlag{Name: "topic", Config: cmdline.Trimmed(), Aliases: []string{"t"}, Usage: "topic to read; may be repeated"},
 		&cli.StringFlag{Name: "include", Usage: "read the topics whose whole names match this `REGEX` (Java syntax; a comma means or), including topics created later"},
 		&cli.StringFlag{Name: "exclude", Usage: "leave out the topics that match this `REGEX`; without --include, read all others"},
-		&cli.StringSliceFlag{Name: "partition", Config: cmdline.Trimmed(), Aliases: []string{"p"}, Usage: "read only partition `P`; may be repeated; not with --group"},
+		&cli.StringSliceFlag{Name: "partition", Config: cmdline.Trimmed(), Aliases: []string{"p"}, Usage: "read only partition `P`, such as 3 or orders:3; may be repeated; not with --group"},
 		&cli.StringFlag{Name: "offset", Usage: "start at offset `N`, at the last N records of each partition with -N, or at the beginning or end; not with --group"},
 		&cli.Int64Flag{Name: "tail", DefaultText: "all", Usage: "start at the last `N` records of each partition; add -e to exit after them"},
 		&cli.StringFlag{Name: "since", Usage: "start at the first record from `TIME` on: a date (2026-12-01T03:00, UTC unless it has a zone), an age (90m, 2d) or a Unix time; not with --group"},
@@ -120,7 +120,12 @@ func consume(ctx context.Context, c *cli.Command) error {
 	}
 	defer pages.Close()
 	patience := connect.Patience{Unlimited: c.IsSet("group") && !watchesReading(c), Waiting: pages.NoteWait}
-	return waits.With(ctx, c, patience, topics, "Read", func(ctx context.Context, cl *connect.Client, w *waits.Watch) error {
+	return waits.With(ctx, c, patience, topics, "Read", func(ctx context.Context, cl *connect.Client, w *waits.Watch) (err error) {
+		if !c.IsSet("group") {
+			if place, err = place.Resolve(ctx, cl, &cfg); err != nil {
+				return err
+			}
+		}
 		if !watchesReading(c) && place == nil {
 			w.Follow(nil)
 		}
@@ -179,7 +184,10 @@ func watchesReading(c *cli.Command) bool {
 func consumerConfig(c *cli.Command) (consumer.Config, error) {
 	cfg := consumer.Config{Group: c.String("group"), ID: c.String("id"), Include: c.String("include"), Exclude: c.String("exclude"),
 		Strategies: member.StrategyNames(c.String("strategy")), Isolation: member.IsolationLevel(c.String("isolation-level"))}
-	topics := slices.Concat(c.StringSlice("topic"), c.Args().Slice())
+	topics, err := reading.NamedTopics(c)
+	if err != nil {
+		return cfg, err
+	}
 	filtered := cfg.Include != "" || cfg.Exclude != ""
 	if filtered == (len(topics) > 0) {
 		return cfg, cmdline.WrongUse("want either --topic (or topics as arguments), or --include or --exclude")

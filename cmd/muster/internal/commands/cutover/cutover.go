@@ -23,7 +23,6 @@ import (
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/inspect/survey"
 	"github.com/muster-io/muster/internal/oldzk"
-	"github.com/muster-io/muster/internal/oldzk/spout"
 )
 
 const (
@@ -137,7 +136,7 @@ func showCutover(ctx context.Context, c *cli.Command) error {
 			for _, s := range r.Spouts {
 				output.Notice(c, "spout %s of Storm is at %s; next: %s", safetext.Name(s.Path), s.At, output.Or(s.Next, "nothing"))
 			}
-			printEstateNotes(c.ErrWriter, r)
+			printRemarks(c.ErrWriter, r.Notes())
 		} else {
 			named := len(o.Groups) > 0
 			printEstate(w, r, estateStyle{all: c.Bool("all") || named || choice.ByPattern(), wide: c.String("output") == output.Wide || named})
@@ -222,33 +221,18 @@ func printEstate(w io.Writer, r *survey.Result, style estateStyle) {
 	if folded := len(r.Groups) - len(shown); folded > 0 {
 		output.Say(w, "not shown: %s; --all lists them", safetext.Count(folded, "idle group"))
 	}
-	if r.Ignored > 0 {
-		output.Say(w, "not counted: %s; for the patterns, see: muster cutover ignore", safetext.Count(r.Ignored, "ignored group"))
-	}
-	if r.Totals.ZooKeeper.Idle > 0 && len(r.First) == 0 {
-		output.Say(w, "an idle group may be a job that runs rarely; move those in ZooKeeper with muster cutover take --all-idle")
-	}
-	if n := len(slices.DeleteFunc(slices.Clone(r.Groups), func(g survey.Group) bool { return !g.Unused })); n > 0 {
-		output.Say(w, "not run since the take: %s; give each its new address before its next run", safetext.Count(n, "group"))
-	}
-	printEstateNotes(w, r)
+	printRemarks(w, slices.Concat(r.Reminders(), r.Notes()))
 	if r.Released() { // otherwise it is the command's error
 		output.Say(w, "%s", r.Verdict)
 	}
 }
 
-func printEstateNotes(w io.Writer, r *survey.Result) {
-	for _, text := range r.Unknown {
-		output.Say(w, "note: %s", text)
-	}
-	if len(r.Others) > 0 {
-		output.Say(w, "note: %s", spout.OthersText(r.Others))
-	}
-	for _, text := range r.Warnings {
-		output.Say(w, "warning: %s", text)
-	}
-	for _, text := range r.First {
-		output.Say(w, "%s", text)
+func printRemarks(w io.Writer, list []survey.Remark) {
+	for _, r := range list {
+		if r.Label != "" {
+			r.Text = r.Label + ": " + r.Text
+		}
+		output.Say(w, "%s", r.Text)
 	}
 }
 

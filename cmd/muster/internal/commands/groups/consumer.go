@@ -1,7 +1,6 @@
 package groups
 
 import (
-	"cmp"
 	"fmt"
 	"io"
 	"maps"
@@ -41,7 +40,7 @@ func printDeadlines(w io.Writer, members []groups.Member, now time.Time) {
 		}
 		c, task := m.Consumer, "join again"
 		if len(c.Revoking) > 0 {
-			task = "revoke " + topicsText(c.Revoking, inSentence)
+			task = "revoke " + topicsText(c.Revoking)
 		}
 		if c.Deadline != nil {
 			task += " within " + output.Age(&now, *c.Deadline) + ", or be removed"
@@ -63,35 +62,16 @@ func printConsumerMembers(w io.Writer, members []groups.Member, now time.Time) {
 			subscription = fmt.Sprintf("regex(%s)=%s", *m.Filter, subscription)
 		}
 		output.Row(w, output.Cell(m.ID), c.Protocol, epoch, output.Cell(subscription),
-			topicsText(c.Current, inCell), topicsText(c.Target, inCell), topicsText(c.Revoking, inCell),
+			topicsText(c.Current), topicsText(c.Target), topicsText(c.Revoking),
 			output.Cell(m.Host), output.Cell(output.Or(m.ClientID, "-")), output.Cell(output.Or(m.InstanceID, "-")), output.Age(m.Since, now))
 	}
 }
 
-// topicsText shows partitions as one word, with separator between each topic and its numbers: audit/0,orders/0-3,7.
-func topicsText(topics map[string][]int32, separator string) string {
+// topicsText shows partitions as one word: audit:0,orders:0-3,7.
+func topicsText(topics map[string][]int32) string {
 	var parts []string
 	for _, topic := range slices.Sorted(maps.Keys(topics)) {
-		parts = append(parts, topic+separator+safetext.Ranges(topics[topic]))
+		parts = append(parts, topic+":"+safetext.Ranges(topics[topic]))
 	}
 	return strings.Join(parts, ",")
-}
-
-// printTarget prints the rows of history for a new target: its reason, then its moves.
-func printTarget(w io.Writer, at string, e groups.Entry) {
-	facts := fmt.Sprintf("epoch %d, %s", *e.Generation, safetext.Count(int(*e.Members), "member"))
-	if *e.Members > 0 {
-		facts += ", " + safetext.Count(*e.Moved, "partition") + " moved"
-	}
-	if e.Omitted > 0 {
-		facts += fmt.Sprintf(", %d of them not recorded", e.Omitted)
-	}
-	output.Row(w, at, e.Revision, output.Cell(e.Member), e.Action, "", output.Or(e.Reason, "-")+" ("+facts+")")
-	for _, h := range e.Moves {
-		member, action, detail := h.To, "assigned", "from "+cmp.Or(h.From, "nobody")
-		if h.To == "" {
-			member, action, detail = h.From, "unassigned", "to nobody"
-		}
-		output.Row(w, at, e.Revision, output.Cell(member), action, h.Topic+"/"+safetext.Ranges(h.Partitions), detail)
-	}
 }

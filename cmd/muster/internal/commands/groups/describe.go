@@ -46,6 +46,10 @@ func describeGroups(ctx context.Context, c *cli.Command) error {
 	if err := cmp.Or(err, output.Check(c, output.CSV)); err != nil {
 		return err
 	}
+	only, err := cmdline.PartitionNames(c)
+	if err != nil {
+		return err
+	}
 	if c.NArg() > 1 && c.String("output") == output.CSV {
 		return cmdline.WrongUse("--output csv takes one group, because the columns depend on the group; use json for several")
 	}
@@ -56,7 +60,7 @@ func describeGroups(ctx context.Context, c *cli.Command) error {
 		return cl.WithBrokers(ctx, c, func(topic groups.Topic, ends groups.Logs) error {
 			return eachgroup.Work[describedGroup]{
 				Do: func(ctx context.Context, name string) (*describedGroup, error) {
-					return describeGroup(ctx, c, cl, name, topic, ends)
+					return describeGroup(ctx, c, cl, name, only, topic, ends)
 				},
 				Print: func(w io.Writer, g *describedGroup) {
 					printGroup(w, g.facts, g.watched, profile.Commands(c), output.IsBrief(c), time.Now())
@@ -66,21 +70,24 @@ func describeGroups(ctx context.Context, c *cli.Command) error {
 	})
 }
 
-func describeGroup(ctx context.Context, c *cli.Command, cl *connect.Client, name string, topic groups.Topic, ends groups.Logs) (*describedGroup, error) {
+func describeGroup(ctx context.Context, c *cli.Command, cl *connect.Client, name string, only []cmdline.PartitionName, topic groups.Topic, ends groups.Logs) (*describedGroup, error) {
 	var d *groups.Description
-	hold := cl.AskHold(ctx, name)
+	other, stop := cl.Elsewhere(ctx, name)
+	defer stop()
 	known, err := cl.WithObserved(ctx, name, func() (err error) {
 		var bad []error
-		d, bad, err = groups.Describe(ctx, cl.Store, cl.Root, name, ends, topic)
+		d, bad, err = groups.Describe(ctx, cl.Store, cl.Root, name, ends, topic, other)
 		cl.WarnOfGaps(c, bad)
 		return err
 	})
-	h, inKafka := hold()
 	if err != nil {
 		return nil, err
 	}
-	if inKafka {
-		d.SetHold(h)
+	chosen, err := cl.TopicsOf(ctx, name, d).Select(only)
+	if err != nil {
+		return nil, err
+	}
+	if d.InKafka != nil {
 		d.SetDenials(cl.AskDenials(ctx, d.DoubtedTopics()))
 	}
 	if known.Denied {
@@ -88,6 +95,11 @@ func describeGroup(ctx context.Context, c *cli.Command, cl *connect.Client, name
 	}
 	f := d.Facts()
 	f.Adopt(known.Groups[name])
+	if len(chosen) > 0 { // the facts stay those of the whole group
+		d.Partitions = slices.DeleteFunc(d.Partitions, func(r groups.Row) bool {
+			return !slices.ContainsFunc(chosen, func(p cmdline.Partitions) bool { return p.Has(r.Topic, r.Partition) })
+		})
+	}
 	if c.String("output") == output.CSV { // which has only the partitions
 		printKafkaTroubles(c.ErrWriter, d)
 		printWaiting(c.ErrWriter, d.Waiting)
@@ -104,11 +116,7 @@ func printGroup(w io.Writer, f *groups.Facts, watched map[string]string, command
 		printShareGroup(w, f, commands, now)
 		return
 	}
-	if d.State == groups.StateUnknown {
-		output.Say(w, "group %s, members unknown", d.Group)
-	} else {
-		output.Say(w, "group %s, %s, strategy %s, %s", d.Group, safetext.Count(len(d.Members), "member"), output.Or(d.Strategy, "none"), d.State)
-	}
+	printHeadline(w, d)
 	printClassicState(w, d.Classic, now)
 	printConsumerState(w, d.Consumer, now)
 	printMixedState(w, d)
@@ -132,6 +140,9 @@ func printGroup(w io.Writer, f *groups.Facts, watched map[string]string, command
 			printMembers(w, d, watched, now)
 		}
 	}
+	for _, o := range d.Outside {
+		printOutsideMembers(w, o, now)
+	}
 	fmt.Fprintln(w)
 	inTopic := d.TopicError != nil || slices.ContainsFunc(d.Partitions, func(r groups.Row) bool {
 		return r.InTopic != nil && !(brief && r.Offset != nil && *r.Offset == *r.InTopic)
@@ -152,6 +163,10 @@ func printGroup(w io.Writer, f *groups.Facts, watched map[string]string, command
 	if failing {
 		heads = append(heads, "FAILING")
 	}
+	twice := slices.ContainsFunc(d.Partitions, func(r groups.Row) bool { return len(r.AlsoOwned) > 0 })
+	if twice {
+		heads = append(heads, "ALSO-OWNED-BY")
+	}
 	behind, unread := output.AnyBehind(d.Partitions), output.UnreadByPartition(f.Progress)
 	if behind {
 		heads = append(heads, output.LagTimeHeading)
@@ -160,7 +175,7 @@ func printGroup(w io.Writer, f *groups.Facts, watched map[string]string, command
 	assigned := len(d.Members) == 0 || d.Members[0].Due != nil
 	for _, r := range d.Partitions {
 		due := "-"
-		if r.Standing != groups.StandingRight && !r.Paused && d.Classic == nil && assigned {
+		if r.Standing != groups.StandingRight && !r.Paused && d.Classic == nil && assigned && len(d.Outside) == 0 {
 			due = output.Or(r.Due, "none")
 		}
 		offset := output.OrUnknown(r.Offset, r.OffsetUnknown, "none")
@@ -180,6 +195,9 @@ func printGroup(w io.Writer, f *groups.Facts, watched map[string]string, command
 		}
 		if failing {
 			cells = append(cells, output.YesNo(r.Failing))
+		}
+		if twice {
+			cells = append(cells, otherOwnersText(r.AlsoOwned))
 		}
 		if behind {
 			cells = append(cells, output.LagTime(output.IsBehind(r.Lag), unread[safetext.Partition(r.Topic, r.Partition)], now))
@@ -210,6 +228,10 @@ func printMembers(w io.Writer, d *groups.Description, watched map[string]string,
 	if len(watched) > 0 {
 		heads = append(heads, "WATCHED")
 	}
+	pids := slices.ContainsFunc(d.Members, func(m groups.Member) bool { return m.PID != 0 })
+	if pids {
+		heads = append(heads, "PID")
+	}
 	output.Row(w, heads...)
 	for _, m := range d.Members {
 		cells := []any{output.Cell(m.ID), subscriptionText(m), output.Cell(strings.Join(m.Strategy, ",")), output.Age(m.Since, now), m.Owns, output.Or(m.Due, "-"),
@@ -226,6 +248,11 @@ func printMembers(w io.Writer, d *groups.Description, watched map[string]string,
 		}
 		if len(watched) > 0 {
 			cells = append(cells, cmp.Or(watched[m.ID], "-"))
+		}
+		if pids && m.PID != 0 {
+			cells = append(cells, m.PID)
+		} else if pids {
+			cells = append(cells, "-")
 		}
 		output.Row(w, cells...)
 	}
@@ -308,14 +335,8 @@ func printKafkaTroubles(w io.Writer, d *groups.Description) {
 	case s.Problem != nil:
 		output.Say(w, "not ready: %s", *s.Problem)
 	}
-	if d.Authority != "" {
-		output.Say(w, "who has it: %s", d.Authority)
-	}
-	if d.Cutover != nil {
-		output.Say(w, "cut-over: %s", d.Cutover.Summary)
-	}
-	if d.InKafka != nil {
-		output.Say(w, "in Kafka: %s", d.InKafka.Summary)
+	for _, line := range d.Whereabouts() {
+		output.Say(w, "%s: %s", line.Label, line.Text)
 	}
 	for _, text := range d.Warnings {
 		output.Say(w, "warning: %s", text)
@@ -369,27 +390,6 @@ func subscriptionText(m groups.Member) string {
 		text = fmt.Sprintf("%s(%s)=%s", m.Pattern, *m.Filter, text)
 	}
 	return strings.ReplaceAll(text, " ", "_")
-}
-
-// These separate a topic from its partitions. Scripts read table cells, so cells keep the released spelling.
-const (
-	inSentence = ":"
-	inCell     = "/"
-)
-
-// partitionsText abbreviates partitions: orders:0-3,7 audit:0.
-func partitionsText(list []groups.PartitionName, separator string) string {
-	var parts []string
-	for len(list) > 0 {
-		topic := list[0].Topic
-		var numbers []int32
-		for len(list) > 0 && list[0].Topic == topic {
-			numbers = append(numbers, list[0].Partition)
-			list = list[1:]
-		}
-		parts = append(parts, topic+separator+safetext.Ranges(numbers))
-	}
-	return strings.Join(parts, " ")
 }
 
 // ownerText shows the owner key as it stands, and says if it names nobody.

@@ -121,7 +121,7 @@ func printTransactions(w io.Writer, f *groups.Facts, now time.Time) {
 		}
 	}
 	for _, t := range waits {
-		output.Say(w, "waits for an open transaction, for %s: %s", output.Age(&t.Since, now), t.Explain(partitionsText(held[key{t.ProducerID, t.Pending}], inSentence)))
+		output.Say(w, "waits for an open transaction, for %s: %s", output.Age(&t.Since, now), t.Explain(groups.PartitionsText(held[key{t.ProducerID, t.Pending}])))
 	}
 	for _, t := range f.Troubles {
 		if t.Kind == groups.TroubleTransaction && len(waits) == 0 { // one look cannot tell its age in Kafka
@@ -139,7 +139,7 @@ func printRows(w io.Writer, label string, f *groups.Facts, match func(*groups.Ro
 		}
 	}
 	if len(list) > 0 {
-		output.Say(w, "%s: %s", label, partitionsText(list, inSentence))
+		output.Say(w, "%s: %s", label, groups.PartitionsText(list))
 	}
 }
 

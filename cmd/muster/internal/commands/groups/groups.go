@@ -4,6 +4,7 @@ package groups
 import (
 	"github.com/urfave/cli/v3"
 
+	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 )
 
@@ -14,7 +15,8 @@ func Command() *cli.Command {
 		Usage: "show who owns which partition of a group and why; pause, drain and delete groups",
 		Commands: []*cli.Command{
 			listCommand(),
-			{Name: "describe", Usage: "show a group's members, and its partitions with owner, offset and lag", ArgsUsage: "NAME…", Flags: connect.TableFlags(), Action: describeGroups},
+			{Name: "describe", Usage: "show a group's members, and its partitions with owner, offset and lag, wherever it runs", ArgsUsage: "NAME…",
+				Flags: connect.TableFlags(cmdline.PartitionsFlag()), Action: describeGroups},
 			verifyCommand(),
 			planCommand(),
 			historyCommand(),

@@ -1,13 +1,9 @@
 package groups
 
 import (
-	"cmp"
 	"context"
-	"fmt"
 	"io"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/urfave/cli/v3"
@@ -15,109 +11,125 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
-	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/inspect/groups"
-	"github.com/muster-io/muster/registry"
 )
-
-// parsePartition reads TOPIC, TOPIC:NUMBER as messages spell it, or TOPIC/NUMBER and TOPIC/HOME-NUMBER as tables and keys do.
-func parsePartition(text string) (topic string, number *int32, err error) {
-	topic, rest, given := strings.Cut(strings.Replace(text, ":", "/", 1), "/")
-	if err := registry.ValidateTopicName(topic); err != nil {
-		return "", nil, err
-	}
-	if !given {
-		return topic, nil, nil
-	}
-	if i := strings.IndexByte(rest, '-'); i > 0 {
-		rest = rest[i+1:]
-	}
-	n, err := strconv.ParseInt(rest, 10, 32)
-	if err != nil || n < 0 {
-		return "", nil, fmt.Errorf("%q: want TOPIC or TOPIC:NUMBER", text)
-	}
-	p := int32(n)
-	return topic, &p, nil
-}
 
 func historyCommand() *cli.Command {
 	return &cli.Command{
-		Name: "history", Usage: "print who owned what when, and why it moved, oldest first", ArgsUsage: "NAME",
+		Name: "history", Usage: "print who owned what when, and why it moved, oldest first; without a name, what has changed in the cluster", ArgsUsage: "[NAME]",
 		Flags: connect.Flags(
-			&cli.StringFlag{Name: "partition", Usage: "print only the entries about this `TOPIC[:NUMBER]`"},
+			cmdline.PartitionsFlag(),
 			&cli.IntFlag{Name: "limit", Usage: "print only this many of the newest entries"},
 			&cli.StringFlag{Name: "since", Usage: "print only later entries: a duration before now such as 10m, or a time such as 2026-11-30T15:04:05Z"},
 		),
-		Action: groupHistory,
+		Action: showHistory,
 	}
 }
 
-func groupHistory(ctx context.Context, c *cli.Command) error {
-	name, err := cmdline.GroupArgument(c)
-	if err != nil {
-		return err
-	}
+func showHistory(ctx context.Context, c *cli.Command) error {
 	f, err := historyFilter(c)
 	if err != nil {
 		return err
 	}
+	names, err := cmdline.PartitionNames(c)
+	if err != nil {
+		return err
+	}
+	if !c.Args().Present() {
+		return connect.WithLimit(ctx, c, listLimit, func(ctx context.Context, cl *connect.Client) error { return showClusterHistory(ctx, c, cl, f, names) })
+	}
+	group, err := cmdline.GroupArgument(c)
+	if err != nil {
+		return err
+	}
 	return connect.WithTool(ctx, c, func(ctx context.Context, cl *connect.Client) error {
-		list, bad, err := groups.History(ctx, cl.Store, cl.Root, name, f)
-		if err != nil {
-			return err
-		}
-		cl.Warn(bad)
-		if list, err = withMoves(ctx, cl, name, list, f); err != nil {
-			return err
-		}
-		if len(list) == 0 && !output.WantsData(c) && !c.IsSet("partition") && !c.IsSet("since") {
-			output.Notice(c, "none yet: no member of group %s has claimed a partition", name)
-		}
-		return output.Show(c, list, func(w io.Writer) {
-			output.Row(w, "TIME", "REVISION", "MEMBER", "ACTION", "PARTITIONS", "REASON")
-			for _, e := range list {
-				at := "-"
-				if e.Time != nil {
-					at = e.Time.Format(output.ShortTime)
-				}
-				if e.Moved != nil {
-					printTarget(w, at, e)
-					continue
-				}
-				reason := output.Or(e.Reason, "-")
-				if e.Share {
-					reason += fmt.Sprintf(" (share group, epoch %d, %s)", *e.Generation, safetext.Count(int(*e.Members), "member"))
-				} else if e.Action == groups.ActionRebalanced {
-					reason += fmt.Sprintf(" (generation %d, %s)", *e.Generation, safetext.Count(int(*e.Members), "member"))
-				}
-				output.Row(w, at, e.Revision, output.Cell(e.Member), e.Action, partitionsText(e.Partitions, inCell), reason)
-			}
-		})
+		return showGroupHistory(ctx, c, cl, group, f, names)
 	})
 }
 
-// withMoves adds the group's changes of sides in a cut-over, which concern all its partitions.
-func withMoves(ctx context.Context, cl *connect.Client, name string, list []groups.Entry, f groups.HistoryFilter) ([]groups.Entry, error) {
-	moves, err := cutover.ReadHandovers(ctx, cl.Store, cl.Root, name)
-	for _, h := range moves {
-		if !h.Time.IsZero() && !h.Time.Before(f.Since) {
-			at, _ := slices.BinarySearchFunc(list, h.Revision+1, func(e groups.Entry, revision int64) int { return cmp.Compare(e.Revision, revision) })
-			list = slices.Insert(list, at, groups.Entry{Revision: h.Revision, Time: &h.Time, Action: "moved", Partitions: []groups.PartitionName{}, Reason: new(h.Summary())})
+func showGroupHistory(ctx context.Context, c *cli.Command, cl *connect.Client, group string, f groups.HistoryFilter, names []cmdline.PartitionName) error {
+	list, bad, err := groups.History(ctx, cl.Store, cl.Root, group, groups.HistoryFilter{})
+	if err != nil {
+		return err
+	}
+	cl.Warn(bad)
+	if len(list) == 0 && !output.WantsData(c) {
+		output.Notice(c, "none yet: no member of group %s has claimed a partition", group)
+	}
+	known := cl.TopicsOf(ctx, group, nil)
+	for _, e := range list {
+		for _, p := range e.Partitions {
+			known.AddFormer(p.Topic, p.Partition, p.Broker)
 		}
 	}
-	return list[max(len(list)-cmp.Or(f.Limit, len(list)), 0):], err
+	chosen, err := known.Select(names)
+	if err != nil {
+		return err
+	}
+	if f.Only = cmdline.ByTopic(chosen); f.Only != nil || f.Limit > 0 || !f.Since.IsZero() {
+		if list, _, err = groups.History(ctx, cl.Store, cl.Root, group, f); err != nil {
+			return err
+		}
+	}
+	return output.Show(c, list, func(w io.Writer) {
+		output.Row(w, "TIME", "REVISION", "MEMBER", "ACTION", "PARTITIONS", "REASON")
+		for _, e := range list {
+			for _, line := range e.Lines() {
+				output.Row(w, timeCell(e), e.Revision, output.Cell(line.Member), line.Action, line.Partitions, line.Reason)
+			}
+		}
+	})
+}
+
+func showClusterHistory(ctx context.Context, c *cli.Command, cl *connect.Client, f groups.HistoryFilter, names []cmdline.PartitionName) error {
+	known := cl.Topics(ctx, nil)
+	chosen, err := cmdline.ResolveAll(names, known)
+	if err != nil {
+		return err
+	}
+	f.Only = cmdline.ByTopic(chosen)
+	list, bad, err := groups.ClusterHistory(ctx, cl.Store, cl.Root, f)
+	if err != nil {
+		return err
+	}
+	cl.Warn(bad)
+	for _, p := range chosen {
+		// The history may have a topic that no longer exists.
+		named := func(ch groups.Event) bool {
+			return slices.ContainsFunc(ch.Partitions, func(n groups.PartitionName) bool { return p.Has(n.Topic, n.Partition) })
+		}
+		if err := known.Check(p); err != nil && !slices.ContainsFunc(list, named) {
+			return err
+		}
+	}
+	return output.Show(c, list, func(w io.Writer) {
+		output.Row(w, "TIME", "REVISION", "GROUP", "MEMBER", "ACTION", "PARTITIONS", "REASON")
+		for _, ch := range list {
+			at, group := timeCell(ch.Entry), output.Cell(output.Or(ch.Group, "-"))
+			for _, line := range ch.Lines() {
+				output.Row(w, at, ch.Revision, group, output.Cell(line.Member), line.Action, line.Partitions, line.Reason)
+			}
+		}
+	})
+}
+
+// timeCell marks a time that is only a bound.
+func timeCell(e groups.Entry) string {
+	switch {
+	case e.Time != nil && e.AtLatest:
+		return "<" + e.Time.Format(output.ShortTime)
+	case e.Time != nil:
+		return e.Time.Format(output.ShortTime)
+	case e.After != nil:
+		return ">" + e.After.Format(output.ShortTime)
+	}
+	return "unknown"
 }
 
 func historyFilter(c *cli.Command) (f groups.HistoryFilter, err error) {
 	f.Limit = c.Int("limit")
 	if f.Limit < 0 || c.IsSet("limit") && f.Limit == 0 {
 		return f, cmdline.WrongUse("--limit %d: want 1 or more", f.Limit)
-	}
-	if c.IsSet("partition") {
-		if f.Topic, f.Partition, err = parsePartition(c.String("partition")); err != nil {
-			return f, cmdline.WrongUse("--partition: %w", err)
-		}
 	}
 	if text := c.String("since"); text != "" {
 		var how string

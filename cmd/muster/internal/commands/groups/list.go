@@ -124,10 +124,10 @@ func findAtKafka(ctx context.Context, c *cli.Command, cl *connect.Client, found 
 		}
 	}
 	names := slices.Sorted(maps.Keys(empty))
-	holds, inKafka := cl.AskHolds(ctx, names...)
-	if !inKafka {
+	if len(names) == 0 || !cl.InKafka(ctx) {
 		return
 	}
+	holds, _ := cl.AskHolds(ctx, names...) // the notice below names the groups without an answer
 	var doubted []string
 	for _, name := range names {
 		h, answered := holds[name]

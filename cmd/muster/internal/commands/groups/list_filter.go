@@ -21,7 +21,7 @@ const (
 )
 
 // stateAtKafka takes the place of the state empty while the group's clients read at Kafka itself.
-const stateAtKafka = "at-kafka"
+const stateAtKafka = groups.StateAtKafka
 
 // stateSynonyms are the words of muster status and of the web page.
 var stateSynonyms = map[string]string{"unhealthy": stateNeedsYou, "blocked": stateHeldUp}

@@ -71,23 +71,31 @@ func withOperator(ctx context.Context, c *cli.Command, f func(context.Context, *
 	})
 }
 
-// groupAndScopes reads the argument and --topic.
-func groupAndScopes(c *cli.Command) (name string, scopes []placement.Scope, err error) {
-	if name, err = cmdline.GroupArgument(c); err != nil {
-		return "", nil, err
-	}
-	err = cmdline.EachPartitions(c, func(topic string, numbers []int32) {
-		scopes = append(scopes, placement.Scope{Topic: topic, Partitions: slices.Compact(slices.Sorted(slices.Values(numbers)))})
-	})
-	return name, scopes, err
-}
-
-func pauseGroup(ctx context.Context, c *cli.Command) error {
-	name, scopes, err := groupAndScopes(c)
+// withScopes reads the argument and --topic, and connects.
+func withScopes(ctx context.Context, c *cli.Command, f func(ctx context.Context, cl *connect.Client, s pausedrain.Operator, name string, scopes []placement.Scope) error) error {
+	name, err := cmdline.GroupArgument(c)
 	if err != nil {
 		return err
 	}
-	return withOperator(ctx, c, func(ctx context.Context, _ *connect.Client, s pausedrain.Operator) error {
+	names, err := cmdline.PartitionNames(c)
+	if err != nil {
+		return err
+	}
+	return withOperator(ctx, c, func(ctx context.Context, cl *connect.Client, s pausedrain.Operator) error {
+		chosen, err := cmdline.ResolveAll(names, cl.TopicsOf(ctx, name, nil))
+		if err != nil {
+			return err
+		}
+		var scopes []placement.Scope
+		for _, p := range chosen {
+			scopes = append(scopes, placement.Scope{Topic: p.Topic, Partitions: p.Numbers})
+		}
+		return f(ctx, cl, s, name, scopes)
+	})
+}
+
+func pauseGroup(ctx context.Context, c *cli.Command) error {
+	return withScopes(ctx, c, func(ctx context.Context, _ *connect.Client, s pausedrain.Operator, name string, scopes []placement.Scope) error {
 		r, err := s.Pause(ctx, name, scopes)
 		return errors.Join(err, showOrder(c, r, func(w io.Writer) {
 			switch {
@@ -103,11 +111,7 @@ func pauseGroup(ctx context.Context, c *cli.Command) error {
 }
 
 func resumeGroup(ctx context.Context, c *cli.Command) error {
-	name, scopes, err := groupAndScopes(c)
-	if err != nil {
-		return err
-	}
-	return withOperator(ctx, c, func(ctx context.Context, cl *connect.Client, s pausedrain.Operator) error {
+	return withScopes(ctx, c, func(ctx context.Context, cl *connect.Client, s pausedrain.Operator, name string, scopes []placement.Scope) error {
 		noticeDropped(ctx, c, cl, name)
 		r, err := s.Resume(ctx, name, scopes)
 		return errors.Join(err, showOrder(c, r, func(w io.Writer) {
@@ -140,7 +144,7 @@ func noticeDropped(ctx context.Context, c *cli.Command, cl *connect.Client, name
 	}
 	committed := map[registry.Partition]int64{}
 	err := cl.WithBrokers(ctx, c, func(topic groups.Topic, _ groups.Logs) error {
-		d, _, err := groups.Describe(ctx, cl.Store, cl.Root, name, nil, topic)
+		d, _, err := groups.Describe(ctx, cl.Store, cl.Root, name, nil, topic, groups.Elsewhere{})
 		if err != nil {
 			return err
 		}

@@ -28,7 +28,7 @@ func printShareGroup(w io.Writer, f *groups.Facts, commands advice.Commands, now
 		output.Row(w, "MEMBER", "SUBSCRIPTION", "PARTITIONS", "HOST", "CLIENT", "FOR")
 	}
 	for _, m := range d.Members {
-		output.Row(w, output.Cell(m.ID), output.Cell(strings.Join(slices.Sorted(maps.Keys(m.Subscription)), ",")), topicsText(m.Assigned, inCell),
+		output.Row(w, output.Cell(m.ID), output.Cell(strings.Join(slices.Sorted(maps.Keys(m.Subscription)), ",")), topicsText(m.Assigned),
 			output.Cell(m.Host), output.Cell(output.Or(m.ClientID, "-")), output.Age(m.Since, now))
 	}
 	output.PrintSharePartitions(w, f, now)

@@ -2,6 +2,8 @@ package offsets
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"io"
 
 	"github.com/urfave/cli/v3"
@@ -37,11 +39,14 @@ func deletionOf(c *cli.Command) (d transfer.Deletion, err error) {
 		return d, err
 	}
 	d.IgnoreReaders = c.IsSet("force")
-	d.Only, err = selections(c)
+	_, err = cmdline.PartitionNames(c) // a mistake needs no connection
 	return d, err
 }
 
-func deleteOffsets(ctx context.Context, c *cli.Command, s connect.Stores, d transfer.Deletion) error {
+func deleteOffsets(ctx context.Context, c *cli.Command, s connect.Stores, d transfer.Deletion) (err error) {
+	if d.Only, err = selections(ctx, c, s.Client, d.Group); err != nil {
+		return err
+	}
 	share, err := s.Client.FindShare(ctx, c, d.Group)
 	if err != nil {
 		return err
@@ -53,8 +58,9 @@ func deleteOffsets(ctx context.Context, c *cli.Command, s connect.Stores, d tran
 	if err != nil {
 		return err
 	}
-	for _, topic := range out.Unmatched {
-		output.Notice(c, "warning: --topic %s selects no offset of group %s", safetext.Name(topic), safetext.Name(out.Group))
+	var unmatched error
+	if len(out.Unmatched) > 0 {
+		unmatched = fmt.Errorf("--topic %s selects no offset of group %s", safetext.List(out.Unmatched, 5), safetext.Name(out.Group))
 	}
 	s.Client.AwaitCopies(ctx, c, d.Group)
 	defer output.NoticeWayBack(c, d.Group)
@@ -62,7 +68,7 @@ func deleteOffsets(ctx context.Context, c *cli.Command, s connect.Stores, d tran
 	if s.Client.InKafka(ctx) {
 		topic = "Kafka"
 	}
-	return output.Show(c, out, func(w io.Writer) {
+	return errors.Join(unmatched, output.Show(c, out, func(w io.Writer) {
 		if out.Registry != nil {
 			output.Say(w, "deleted %s of group %s from the registry", safetext.Count(*out.Registry, "offset"), safetext.Name(out.Group))
 		}
@@ -72,5 +78,5 @@ func deleteOffsets(ctx context.Context, c *cli.Command, s connect.Stores, d tran
 		if out.Migration {
 			output.Say(w, "deleted the migration record of group %s", safetext.Name(out.Group))
 		}
-	})
+	}))
 }

@@ -92,12 +92,16 @@ func (f *footnotes) print(w io.Writer) {
 	}
 }
 
-// selections reads --topic T[:p,…].
-func selections(c *cli.Command) ([]transfer.Selection, error) {
-	var list []transfer.Selection
-	err := cmdline.EachPartitions(c, func(topic string, numbers []int32) {
-		list = append(list, transfer.Selection{Topic: topic, Numbers: numbers})
-	})
+// selections returns what --topic means in a group.
+func selections(ctx context.Context, c *cli.Command, cl *connect.Client, group string) (list []transfer.Selection, _ error) {
+	names, err := cmdline.PartitionNames(c)
+	if err != nil {
+		return nil, err
+	}
+	chosen, err := cmdline.ResolveAll(names, cl.TopicsOf(ctx, group, nil))
+	for _, p := range chosen {
+		list = append(list, transfer.Selection(p))
+	}
 	return list, err
 }
 

@@ -104,6 +104,11 @@ func openResetStores(ctx context.Context, c *cli.Command, cl *connect.Client, r 
 
 // prepareReset plans a reset, and prints its warnings.
 func prepareReset(ctx context.Context, c *cli.Command, s connect.Stores, r transfer.Reset) (*transfer.Plan, error) {
+	if only, err := selections(ctx, c, s.Client, r.Group); err != nil {
+		return nil, err
+	} else if len(only) > 0 {
+		r.Only = only
+	}
 	plan, bad, err := planReset(ctx, c, s, r)
 	s.Client.Warn(bad)
 	if err != nil {
@@ -276,7 +281,7 @@ func resetOf(ctx context.Context, c *cli.Command, group string) (r transfer.Rese
 	if r.Store, err = which(c); err != nil {
 		return r, err
 	}
-	if r.Only, err = selections(c); err != nil {
+	if _, err = cmdline.PartitionNames(c); err != nil { // prepareReset resolves them for each group
 		return r, err
 	}
 	if r.OutOfRange, err = outOfRange(c); err != nil {
@@ -330,11 +335,7 @@ func aimAt(ctx context.Context, c *cli.Command, name string, r *transfer.Reset) 
 		if lines, err = onlyGroups(c, "--from-file "+value, lines, []string{r.Group}); err != nil {
 			return err
 		}
-		aim, chosen := transfer.FromLines(r.Group, lines)
-		r.Aim = aim
-		if len(r.Only) == 0 {
-			r.Only = chosen
-		}
+		r.Aim, r.Only = transfer.FromLines(r.Group, lines)
 	}
 	return nil
 }

@@ -34,7 +34,7 @@ func showShareOffsets(ctx context.Context, c *cli.Command, cl *connect.Client, g
 		var d *groups.Description
 		known, err := cl.WithObserved(ctx, group, func() (err error) {
 			var bad []error
-			d, bad, err = groups.Describe(ctx, cl.Store, cl.Root, group, logs, topic)
+			d, bad, err = groups.Describe(ctx, cl.Store, cl.Root, group, logs, topic, groups.Elsewhere{})
 			cl.WarnOfGaps(c, bad)
 			return err
 		})

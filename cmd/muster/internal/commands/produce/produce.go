@@ -35,7 +35,7 @@ func Command() *cli.Command {
 		&cli.StringFlag{Name: "input", Value: inputText, Usage: "`FORM` of the lines: text, or json as muster consume -o json prints it; a line of JSON needs only \"value\""},
 		&cli.StringFlag{Name: "key-separator", Aliases: []string{"K"}, Usage: "`TEXT` between key and value in a line, with the escapes \\t, \\r and \\xNN; without it records have no key"},
 		&cli.BoolFlag{Name: "null-empty", Aliases: []string{"Z"}, Usage: "write an empty key or value as null; in a compacted topic, a null value deletes its key"},
-		&cli.IntFlag{Name: "partition", Aliases: []string{"p"}, Value: -1, DefaultText: "by the key", Usage: "write all records to partition `N`"},
+		&cli.StringFlag{Name: "partition", Aliases: []string{"p"}, DefaultText: "by the key", Usage: "write all records to partition `N`, such as 3 or orders:3"},
 		&cli.BoolFlag{Name: "keep-partition", Usage: "with --input json, write each record to the partition that its line names"},
 		&cli.StringSliceFlag{Name: "header", Config: cmdline.Trimmed(), Aliases: []string{"H"}, Usage: "add the header `NAME=VALUE` to each record; may be repeated"},
 		&cli.BoolFlag{Name: "raw", Usage: "keep every byte but LF: do not remove a byte-order mark or the CR of CRLF, or convert UTF-16"},
@@ -64,18 +64,13 @@ With --input json, each line has one object, and blank lines are skipped. A bad 
 }
 
 func produce(ctx context.Context, c *cli.Command) error {
-	topics := c.Args().Slice()
-	if c.IsSet("topic") {
-		topics = append(topics, c.String("topic"))
+	name, partition, err := destination(c)
+	if err != nil {
+		return err
 	}
-	if len(topics) != 1 {
-		return cmdline.WrongUse("want one topic, as an argument or with --topic; see: %s --help", cmdline.FullName(c))
-	}
-	if err := registry.ValidateTopicName(topics[0]); err != nil {
-		return cmdline.WrongUse("%w", err)
-	}
+	topics := []string{name}
 	t := &topic{name: topics[0], idempotent: !c.Bool("no-idempotence")}
-	copier, err := newCopier(c, newSender(t))
+	copier, err := newCopier(c, newSender(t), partition)
 	if err != nil {
 		return err
 	}
@@ -122,18 +117,47 @@ func produce(ctx context.Context, c *cli.Command) error {
 	})
 }
 
-// newCopier reads the flags that say how lines become records.
-func newCopier(c *cli.Command, s *sender) (*copier, error) {
-	partition := c.Int("partition")
-	if partition < anyPartition || partition >= registry.MaxPartitions {
-		return nil, cmdline.WrongUse("--partition %d: want 0 to %d", partition, registry.MaxPartitions-1)
+// destination reads the topic and the partition, which may be anyPartition. Only --partition takes orders-3, because
+// as a topic that name is created.
+func destination(c *cli.Command) (topic string, partition int32, _ error) {
+	topics, partitions := c.Args().Slice(), []string{}
+	if c.IsSet("topic") {
+		topics = append(topics, c.String("topic"))
 	}
+	if text := c.String("partition"); c.IsSet("partition") && text != "-1" { // -1 is kcat's word for any
+		partitions = append(partitions, text)
+	}
+	if len(topics) == 0 && len(partitions) == 1 && strings.ContainsAny(partitions[0], ":/") {
+		topics, partitions = partitions, nil
+	}
+	if len(topics) != 1 {
+		return "", 0, cmdline.WrongUse("want one topic, as an argument or with --topic; see: %s --help", cmdline.FullName(c))
+	}
+	topic = topics[0]
+	if i := strings.IndexAny(topic, ":/"); i >= 0 {
+		topic, partitions = topic[:i], append(partitions, topic)
+	}
+	if err := registry.ValidateTopicName(topic); err != nil {
+		return "", 0, cmdline.WrongUse("%w", err)
+	}
+	if len(partitions) == 0 {
+		return topic, anyPartition, nil
+	}
+	number, ok := cmdline.ParseOnePartition(topic, partitions[0])
+	if !ok || len(partitions) > 1 {
+		return "", 0, cmdline.WrongUse("--partition %s: want one partition of topic %s, from 0 to %d", strings.Join(partitions, " and "), topic, registry.MaxPartitions-1)
+	}
+	return topic, number, nil
+}
+
+// newCopier reads the flags that say how lines become records.
+func newCopier(c *cli.Command, s *sender, partition int32) (*copier, error) {
 	copier := &copier{
 		sender:        s,
 		input:         c.Reader,
 		raw:           c.Bool("raw"),
 		notice:        func(format string, args ...any) { output.Notice(c, format, args...) },
-		partition:     int32(partition),
+		partition:     partition,
 		keepPartition: c.Bool("keep-partition"),
 		nullEmpty:     c.Bool("null-empty"),
 		allowExpired:  c.Bool("allow-expired"),

@@ -70,7 +70,7 @@ func server(ctx context.Context, c *cli.Command) error {
 		}
 		current.Store(d)
 		web.Start(page.Sources{Observer: d.Observer(), Store: d.Registry(), Root: cfg.Root, Dialer: d.Dialer(), Endpoints: d.EtcdEndpoints(), Broker: cfg.ID,
-			Etcd: d.Registry(), ZooKeeperLogin: d.ZooKeeperLogin(), ClusterName: cfg.ClusterName})
+			Etcd: d.Registry(), Quorum: d.Registry().Quorum, ZooKeeperLogin: d.ZooKeeperLogin(), ClusterName: cfg.ClusterName})
 		fmt.Fprintln(stdout, readyLine(cfg, d))
 		if stopping == nil {
 			stopping = process.Notify(&current, cfg.Logger)

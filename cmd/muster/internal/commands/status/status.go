@@ -20,6 +20,8 @@ import (
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/inspect/doctor"
 	"github.com/muster-io/muster/internal/inspect/groups"
+	"github.com/muster-io/muster/internal/inspect/problem"
+	"github.com/muster-io/muster/internal/inspect/status"
 	"github.com/muster-io/muster/internal/inspect/watch"
 	"github.com/muster-io/muster/registry/etcdclient"
 )
@@ -38,14 +40,6 @@ except those already reported. With a name, this is muster groups describe.`,
 		Flags:  append([]cli.Flag{wait}, findings.Flags()...),
 		Action: showStatus,
 	}
-}
-
-// clusterReport is the doctor's report with the status. Healthy covers both.
-type clusterReport struct {
-	*doctor.Report
-	groups.Status
-	Cluster *string `json:"cluster"` // its name; null without a profile
-	Agents  *int    `json:"agents"`  // that have a key; null if unknown
 }
 
 func showStatus(ctx context.Context, c *cli.Command) error {
@@ -71,7 +65,7 @@ func check(ctx context.Context, c *cli.Command, only []doctor.Code, show showFun
 	if opened || !errors.Is(err, etcdclient.ErrNoQuorum) {
 		return err
 	}
-	r := clusterReport{&doctor.Report{Findings: []doctor.Finding{}}, groups.EtcdFails(time.Now(), err), profile.ClusterName(c), nil}
+	r := status.New(doctor.Report{Findings: []doctor.Finding{}}, groups.EtcdFails(time.Now(), err), profile.ClusterName(c), nil)
 	return errors.Join(show(c, r, func(w io.Writer) {
 		output.Say(w, "%s %s: %s", r.Troubles[0].Subject, r.Troubles[0].What, r.Troubles[0].Why)
 		printCode(w, r.Troubles[0])
@@ -80,64 +74,64 @@ func check(ctx context.Context, c *cli.Command, only []doctor.Code, show showFun
 
 func reportStatus(ctx context.Context, c *cli.Command, cl *connect.Client, only []doctor.Code, show showFunc) error {
 	empty, _ := cl.RootIsEmpty(ctx) // before the status, which knows nothing of a cluster that starts meanwhile
-	status, late, err := askStatus(ctx, cl)
+	observed, late, err := askStatus(ctx, cl)
 	if err != nil {
 		return err
 	}
 	if empty { // or a monitor with a typo would be green for ever
-		status.Troubles = append(status.Troubles, groups.Report{Subject: "the registry root " + cl.Root.Key("/"), Affects: []string{},
+		observed.Troubles = append(observed.Troubles, groups.Report{Subject: "the registry root " + cl.Root.Key("/"), Affects: []string{},
 			Trouble: groups.Trouble{Kind: groups.TroubleNoCluster, What: "has no cluster", Why: "no daemon has run there, and it has no topic", Since: time.Now()}})
 	}
-	if c.IsSet("wait") && len(status.Daemons) == 0 && !empty { // the first one has begun to fill the registry
-		status.Troubles = append(status.Troubles, groups.Report{Subject: "the cluster", Affects: []string{},
+	if c.IsSet("wait") && len(observed.Daemons) == 0 && !empty { // the first one has begun to fill the registry
+		observed.Troubles = append(observed.Troubles, groups.Report{Subject: "the cluster", Affects: []string{},
 			Trouble: groups.Trouble{Kind: groups.TroubleNoCluster, What: "has no daemon", Why: "none has registered yet", Since: time.Now()}})
 	}
 	// The doctor may take a while, and an operator should not wait for it.
-	early := len(status.Troubles) > 0 && !output.WantsData(c)
+	early := len(observed.Troubles) > 0 && !output.WantsData(c)
 	if early {
-		if err := show(c, nil, func(w io.Writer) { printTroubles(w, c, status) }); err != nil {
+		if err := show(c, nil, func(w io.Writer) { printTroubles(w, c, observed) }); err != nil {
 			return err
 		}
 	}
 	waited := false
-	report, failed, err := findings.Examine(ctx, c, cl, only, status.Troubles, func(n int, wait time.Duration) {
+	report, failed, err := findings.Examine(ctx, c, cl, only, observed.Troubles, func(n int, wait time.Duration) {
 		waited = true
 		findings.NoticeSecondLook(c, n, wait)
 	})
 	var shown []groups.Report
 	if early {
-		shown = status.Troubles
+		shown = observed.Troubles
 	}
 	if err == nil && waited { // or the summary would be older than the findings
-		status, late, err = askStatus(ctx, cl)
+		observed, late, err = askStatus(ctx, cl)
 		if early {
-			status.Troubles = appendNewTroubles(shown, status.Troubles)
+			observed.Troubles = appendNewTroubles(shown, observed.Troubles)
 		}
 	}
 	if err != nil {
 		return err
 	}
-	if late && report.Healthy && len(status.Troubles) == 0 { // nothing else explains the silence
-		status.Troubles = append(status.Troubles, lateObserver())
+	if late && report.Healthy && len(observed.Troubles) == 0 { // nothing else explains the silence
+		observed.Troubles = append(observed.Troubles, lateObserver())
 	}
 	verdict := findings.Remaining(report)
-	if n := len(status.Troubles); n > 0 {
-		report.Healthy, verdict = false, errors.New(safetext.Count(n, "problem"))
+	if n := len(observed.Troubles); n > 0 {
+		verdict = errors.New(safetext.Count(n, "problem"))
 	}
-	if isOutdated(ctx, cl, status.Quorum) {
-		status.Quorum = nil
+	if isOutdated(ctx, cl, observed.Quorum) {
+		observed.Quorum = nil
 	}
-	agents := countAgents(ctx, cl)
-	err = show(c, clusterReport{report, status, profile.ClusterName(c), agents}, func(w io.Writer) {
-		unshown := status
-		unshown.Troubles = status.Troubles[len(shown):]
+	result := status.New(*report, observed, profile.ClusterName(c), countAgents(ctx, cl))
+	err = show(c, result, func(w io.Writer) {
+		unshown := observed
+		unshown.Troubles = observed.Troubles[len(shown):]
 		printTroubles(w, c, unshown)
-		printStatus(w, c, status, report, agents)
+		printStatus(w, c, result)
 	})
 	if text := cl.MixedVersions(ctx); text != "" && !output.WantsData(c) {
 		output.Notice(c, "%s", text)
 	}
-	if slices.ContainsFunc(status.Daemons, func(d groups.Daemon) bool { return d.State == groups.DaemonDown }) {
+	if slices.ContainsFunc(observed.Daemons, func(d groups.Daemon) bool { return d.State == groups.DaemonDown }) {
 		for _, text := range cl.DescribeRefusedNodes(ctx) {
 			output.Notice(c, "%s", text)
 		}
@@ -208,60 +202,36 @@ func printTroubles(w io.Writer, c *cli.Command, s groups.Status) {
 	}
 }
 
-// printCode prints the name under which the manual, the metrics and the alerts have a trouble.
-func printCode(w io.Writer, t groups.Report) { output.Say(w, "  code: %s", t.Kind) }
+// printCode prints the name under which the manual lists a problem.
+func printCode(w io.Writer, t groups.Report) { output.Say(w, "  code: %s", problem.NameOf(t.Kind)) }
 
 // printStatus prints what follows the troubles: further findings, the verdict, and what is unknown.
-func printStatus(w io.Writer, c *cli.Command, s groups.Status, r *doctor.Report, agents *int) {
-	rest := *r
-	rest.Findings = slices.DeleteFunc(slices.Clone(r.Findings), func(f doctor.Finding) bool {
-		listed := f.Code == doctor.CodePlacementInForce && slices.ContainsFunc(s.Placements, func(p groups.Placement) bool { return p.Group == *f.Group })
-		repairable := f.Repair != nil && f.Repair.Loses == "" // a trouble does not offer the repair
-		told := !f.Repaired && !repairable && slices.ContainsFunc(s.Troubles, f.IsToldBy)
-		return listed || told
-	})
-	word := "healthy"
-	if !r.Healthy {
-		word = "not healthy"
-	}
-	daemons := daemonsText(s.Daemons) + agentsText(agents)
-	if cluster := profile.ClusterName(c); cluster != nil {
-		daemons = "cluster " + *cluster + "; " + daemons
-	}
-	summary := fmt.Sprintf("%s: %s; %s; %s", word, daemons, groupsText(s), findings.ExaminedText(&rest))
+func printStatus(w io.Writer, c *cli.Command, r status.Report) {
+	rest := r.Rest()
+	summary := r.Summary(rest)
 	switch {
 	case r.Healthy:
 		output.Say(w, "%s", summary)
-	case len(s.Troubles) == 0:
-		output.Say(w, "%s", firstFinding(r))
+	case len(r.Troubles) == 0:
+		output.Say(w, "%s", firstFinding(rest))
 	}
 	if len(rest.Findings) > 0 || !r.Healthy {
 		fmt.Fprintln(w)
 	}
-	findings.PrintFindings(w, &rest, c.String("output") == output.Wide)
+	findings.PrintFindings(w, rest, c.String("output") == output.Wide)
 	if !r.Healthy {
 		output.Say(w, "%s", summary)
 	}
-	findings.PrintRepairs(w, &rest, c.Bool("fix"))
-	printQuorum(w, c, s.Quorum)
-	printLosses(w, c, s.Losses)
-	printPlacements(w, c, s.Placements)
-	for _, text := range s.Unknown {
+	findings.PrintRepairs(w, rest, c.Bool("fix"))
+	if risk := status.QuorumAtRisk(r.Quorum, profile.Commands(c)); risk != nil {
+		output.Say(w, "%s", risk.What)
+		output.Say(w, "  %s: %s", risk.Do, risk.Command)
+	}
+	printLosses(w, c, r.Losses)
+	printPlacements(w, c, r.Placements)
+	for _, text := range r.Unknown {
 		output.Say(w, "unknown: %s", text)
 	}
-}
-
-// printQuorum remarks on members that are down, if etcd can lose no further one.
-func printQuorum(w io.Writer, c *cli.Command, q *groups.Quorum) {
-	if q == nil || q.Reserve > 0 || len(q.Silent) == 0 {
-		return
-	}
-	verb := "are"
-	if len(q.Silent) == 1 {
-		verb = "is"
-	}
-	output.Say(w, "one more failure would cost etcd its quorum: %d of its %d voters %s down (%s)", len(q.Silent), q.Voters, verb, safetext.List(q.Silent, 5))
-	output.Say(w, "  start what is down; if a node is retired for good, run: %s", profile.Commands(c).On("cluster remove", q.Silent[0]))
 }
 
 // printPlacements lists the pauses and drains, so that none is forgotten, and the reserved places.
@@ -279,23 +249,10 @@ func printPlacements(w io.Writer, c *cli.Command, list []groups.Placement) {
 func firstFinding(r *doctor.Report) string {
 	for _, f := range r.Findings {
 		if f.Severity != doctor.Notice && !f.Repaired {
-			return fmt.Sprintf("%s: %s", f.Code, f.What)
+			return fmt.Sprintf("%s: %s", f.Name(), f.What)
 		}
 	}
 	return ""
-}
-
-func daemonsText(list []groups.Daemon) string {
-	up := 0
-	for _, d := range list {
-		if d.State == groups.DaemonUp {
-			up++
-		}
-	}
-	if up == len(list) {
-		return safetext.Count(up, "daemon") + " up"
-	}
-	return fmt.Sprintf("%d of %s up", up, safetext.Count(len(list), "daemon"))
 }
 
 // countAgents returns nil if the number is unknown. The number never makes the cluster unhealthy, because hosts come and go.
@@ -307,32 +264,4 @@ func countAgents(ctx context.Context, cl *connect.Client) *int {
 		return nil
 	}
 	return &n
-}
-
-func agentsText(n *int) string {
-	switch {
-	case n == nil:
-		return ", agents unknown"
-	case *n == 0:
-		return ""
-	}
-	return ", " + safetext.Count(*n, "agent")
-}
-
-func groupsText(s groups.Status) string {
-	if s.Groups == nil {
-		return "groups unknown"
-	}
-	text := safetext.Count(*s.Groups, "group")
-	needy, waiting := s.Counts()
-	if waiting > 0 {
-		text += fmt.Sprintf(", %d blocked", waiting)
-	}
-	switch {
-	case needy > 0:
-		text += fmt.Sprintf(", %d unhealthy", needy)
-	case waiting == 0 && *s.Groups > 0:
-		text += ", none unhealthy"
-	}
-	return text
 }
