@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"strings"
 	"testing"
 )
 
@@ -29,6 +30,11 @@ func TestPageInAnOutage(t *testing.T) {
 	w.shows("#summary", `^6 groups, none unhealthy$`)
 	w.shows("#groups tr", `^shop stable 1 6 of 6 0 caught up .* shop_vm-1798282577123-9f3a1b2c joined$`)
 
+	w.click("#to-cluster")
+	w.shows("#doctor", `^Nothing is wrong`)
+	p.showsStatus()
+	w.click("#to-groups")
+
 	c.nodes[1].daemon.Kill()
 	w.shows("#summary", `^Daemon 2 is down$`)
 	w.shows("#causes li", `\ADaemon 2 is down since \d\d:\d\d:\d\d .* 2 partitions wait; it blocks 6 groups: .* muster brokers describe 2 .*\z`)
@@ -37,6 +43,9 @@ func TestPageInAnOutage(t *testing.T) {
 	p.review("dead-daemon")
 	w.click("#to-cluster")
 	w.shows("#daemons tr", `^daemon 2 down `+c.nodes[1].kafka)
+	w.shows("#cluster-risk", `^One more failure would cost etcd its quorum: 1 of its 3 voters is down`)
+	w.shows("#etcd-members tr", ` leader `)
+	p.showsStatus()
 	p.review("dead-daemon-cluster")
 	w.click("#to-groups")
 	w.shows("#groups tr", `^shop blocked `)
@@ -44,7 +53,17 @@ func TestPageInAnOutage(t *testing.T) {
 	c.nodes[2].daemon.Kill()
 	w.shows("#summary", `^etcd has no quorum$`)
 	w.shows("#causes li", `\Aetcd has no quorum since .* no answer from daemon 2, daemon 3; .*\z`)
+	w.shows("#groups tr", `^shop unknown `)
 	p.review("no-quorum")
+	w.open("http://" + p.http + "/?view=cluster")
+	w.shows("#daemons tr", `\Adaemon 1 answers .*\ndaemon 2 (down|silent) .*\ndaemon 3 (down|silent) .*\z`)
+	w.shows("#doctor", `^1 problem\.`)
+	w.shows("#problems li", `^etcd has no quorum .* etcd-without-quorum `)
+	w.shows("#banner", `because etcd has no quorum`)
+	if out := p.output("status"); !strings.Contains(out, "code: etcd-without-quorum") {
+		t.Errorf("the command says: %s", out)
+	}
+	w.click("#to-groups")
 
 	c.launch(c.nodes[1])
 	c.restart(c.nodes[2])

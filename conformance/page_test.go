@@ -261,6 +261,7 @@ func (p *pageRun) watchCluster() {
 	w.shows("#topics tr", `^orders 1 6 1 0$`)
 	w.shows("#problems li", `^group reports waits for a topic that does not exist .* topic-missing .*odrers`)
 	w.shows("#etcd-members tr", `^\S+ leader \S+ yes$`)
+	p.showsStatus()
 	p.review("cluster")
 	p.runCommands()
 }

@@ -34,7 +34,7 @@ func TestKafkaWithTooFewReplicasForOffsets(t *testing.T) {
 			tool := c.start("tool", nil, nil, argv...)
 			until(t, javaPatience, command+" ends", func() bool { return !tool.Running() })
 			report = tool.printed()
-			for _, wrong := range []string{"grant", "kafka-refuses", "does not serve", "broker 1 of Kafka", "broker 2 of Kafka", "does not answer the daemon"} {
+			for _, wrong := range []string{"grant", "Kafka refuses the daemons a", "does not serve", "broker 1 of Kafka", "broker 2 of Kafka", "does not answer the daemon"} {
 				if strings.Contains(report, wrong) {
 					t.Fatalf("%s says %q", command, wrong)
 				}
@@ -45,5 +45,5 @@ func TestKafkaWithTooFewReplicasForOffsets(t *testing.T) {
 	}
 	// Once the group has the problem, status leaves out the finding that says the same.
 	awaitCause("status", "code: work-failing", "code: kafka-conflict\n")
-	awaitCause("registry doctor", "kafka-failing")
+	awaitCause("registry doctor -o json", `"kafka-failing"`)
 }

@@ -4,13 +4,18 @@ package tests
 
 import (
 	"fmt"
+	"os"
+	"os/exec"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/inspect/groups"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/registrytest"
 )
 
 func TestOwnersAtKafka(t *testing.T) {
@@ -27,6 +32,22 @@ func TestOwnersAtKafka(t *testing.T) {
 	f.await("groups owner shop --partition orders:1", "the owner of orders:1 in group shop is unknown")
 }
 
+func TestOwnersInTheOldZooKeeper(t *testing.T) {
+	parallel(t)
+	e := startOldEstate(t)
+	e.runOld("billing", "web-1")
+	e.set("/consumers/billing/owners/orders/0", jvmID("billing", "web-1")+"-0")
+	cfg := upstreamtest.Config(t, e.kafka)
+	cfg.ZooKeeperListen, cfg.ZooKeeperFrom = "127.0.0.1:0", e.address
+	f := &front{t: t, etcd: upstreamtest.Start(t, cfg).EtcdEndpoints()[0]}
+	owner := jvmID("billing", "web-1")
+	f.await("groups describe billing", "orders 0 0 3 10 7 "+owner+"-0 web-1 ")
+	f.await("groups describe billing", "group billing, 1 member, strategy unknown, in-zookeeper who has it: the old ZooKeeper ownerless: orders:1: ")
+	f.await("groups owner billing --partition 0", "orders 0 "+owner+" - - zookeeper web-1 - 3 7")
+	f.await("groups owner billing --partition 1", "orders:1 has no owner in group billing: no consumer in the old ZooKeeper has claimed it")
+	f.await("groups describe blling", "group not found")
+}
+
 func TestEachCommandTakesEachNameOfAPartition(t *testing.T) {
 	parallel(t)
 	daemon, _ := startDaemon(t, daemonConfig(t))
@@ -40,9 +61,13 @@ func TestEachCommandTakesEachNameOfAPartition(t *testing.T) {
 	}
 	_, _, stop := f.start("consume", "orders", "-g", "g", "--id", "a")
 	f.await("groups describe g", "orders 3 1 5 5 0 a-0")
+	f.until(func() (bool, string) {
+		_, out := f.call("", "groups owner g --partition 3")
+		return regexp.MustCompile(`HOST PID OFFSET LAG orders 3 a - \d+ muster \S+ \d+ 5 0$`).MatchString(out), out
+	})
 	for _, name := range []string{"orders:3", "orders/3", "orders-3", "orders/1-3", "3"} {
 		for _, flag := range []string{" --topic ", " --partition "} {
-			f.want(0, "groups owner g"+flag+name, "orders 3 a - ", " muster ", " 5 0")
+			f.want(0, "groups owner g"+flag+name, "orders 3 a - ", " muster ")
 			f.want(0, "groups history g"+flag+name, "a claimed orders:3 ")
 			f.want(0, "offsets reset g --to-offset 2"+flag+name, "orders 3 ")
 			if out := f.want(0, "groups describe g"+flag+name, "orders 3 1 5"); strings.Contains(out, "orders 2 ") {
@@ -67,7 +92,7 @@ func TestEachCommandTakesEachNameOfAPartition(t *testing.T) {
 	f.want(1, "groups history --topic odrers", "topic odrers does not exist")
 	f.want(0, "groups history --topic orders:3", "g a claimed orders:3 ")
 	stop()
-	f.want(1, "offsets delete g --topic other", "selects no offset")
+	f.want(1, "offsets delete g --topic other --topic orders:0", "--topic other selects no offset")
 	f.want(0, "offsets delete g --topic 3", "deleted 1 offset")
 }
 
@@ -108,5 +133,53 @@ func TestADeathHasATimeInTheHistoryOfTheCluster(t *testing.T) {
 	}
 	if later := events[2].Time.Add(time.Second).UTC().Format(time.RFC3339); strings.Contains(f.want(0, "groups history --since "+later), "ended") {
 		t.Error("a later period has the death")
+	}
+}
+
+// BenchmarkHistoryOfTheCluster reports the processor time of the command, for groups with 20 entries and 12 offsets each.
+func BenchmarkHistoryOfTheCluster(b *testing.B) {
+	for _, size := range []int{1000, 10_000} {
+		srv := registrytest.Start(b)
+		plantHistories(b, srv.Store, size)
+		for _, flags := range []string{"--since 10m", "-o table", "-o json"} {
+			b.Run(fmt.Sprint(size, " ", flags), func(b *testing.B) {
+				var used time.Duration
+				for b.Loop() {
+					cmd := exec.Command(os.Args[0], strings.Fields("groups history "+flags+" --etcd-endpoints "+srv.Endpoint)...)
+					cmd.Env = append(os.Environ(), asMuster+"=1")
+					if _, err := cmd.Output(); err != nil {
+						b.Fatal(err)
+					}
+					used += cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
+				}
+				b.ReportMetric(used.Seconds()/float64(b.N), "cpu-s/op")
+			})
+		}
+	}
+}
+
+func plantHistories(b *testing.B, st registry.Store, size int) {
+	if _, err := registry.CreateTopic(b.Context(), st, "", registry.TopicSpec{Name: "orders", Partitions: 12, NoLog: true}, nil); err != nil {
+		b.Fatal(err)
+	}
+	for g := range size {
+		paths := registry.Root("").Group(fmt.Sprint("group-", g))
+		var ops []registry.Op
+		var names []string
+		for n := range int32(12) {
+			p := registry.Partition{Topic: "orders", Number: n}
+			names, ops = append(names, p.Name()), append(ops, registry.Put(paths.Offset(p), []byte("7"), 0))
+		}
+		for i := range 20 {
+			member := fmt.Sprint("worker-", i/2)
+			rec := registry.HistoryRecord{Member: member, Action: registry.ActionClaimed, Partitions: map[string][]string{"orders": names}, Causes: history.Of(member, history.Joined)}
+			if i%2 == 1 {
+				rec.Action, rec.Causes = registry.ActionReleased, history.Of(member, history.Left)
+			}
+			ops = append(ops, history.Put(paths, rec, time.Now().Add(time.Duration(i-19)*time.Hour).UnixMilli(), 1))
+		}
+		if _, err := st.Txn(b.Context(), registry.Txn{Then: ops}); err != nil {
+			b.Fatal(err)
+		}
 	}
 }

@@ -215,7 +215,7 @@ func TestMixedAndOddConsumerGroups(t *testing.T) {
 	})
 	s.expect("groups describe odd", 0, `^waiting: regex late\.\*\|\\x1b matches no topic$`)
 	s.expect("groups verify odd", 1, `Consumer x\\x1b\[2J\\ny has no topic`)
-	s.expect("registry doctor --settle 1ms", 1, "member-without-topic /consumers/odd/protocol .*late", " 1 finding$")
+	s.expect("registry doctor --settle 1ms", 1, "topic-missing /consumers/odd/protocol .*late", " 1 finding$")
 	// No broker 2 runs, which saves opening so many logs.
 	_, err := registry.CreateTopic(t.Context(), s.st, "", registry.TopicSpec{Name: "later", Partitions: 1200, ReplicationFactor: 1}, []int32{2})
 	s.must(err)

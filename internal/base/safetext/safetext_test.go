@@ -43,3 +43,16 @@ func FuzzRoundTrip(f *testing.F) {
 		}
 	})
 }
+
+func TestJoinersStayOnlyWhereTheyShow(t *testing.T) {
+	for _, name := range []string{"می\u200cخواهم", "👩\u200d💻", "❤\ufe0f\u200d🔥", "അവന്\u200d"} {
+		if got := Name(name); got != name {
+			t.Errorf("%q is shown as %s", name, got)
+		}
+	}
+	for _, name := range []string{"a\u200cb", "é\u200dé", "\u200cم", "م\u200c", "م\u200c\u200cم"} {
+		if Name(name) == name {
+			t.Errorf("%q is shown as it is", name)
+		}
+	}
+}

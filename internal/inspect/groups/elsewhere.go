@@ -350,7 +350,13 @@ func (d *Description) Whereabouts() (lines []Whereabout) {
 			lines = append(lines, Whereabout{"cut-over", c.Summary})
 		}
 	}
-	if k := d.InKafka; k != nil && !(d.AtKafka() && k.conflict == kafkagroup.NoConflict) {
+	k := d.InKafka
+	if k == nil {
+		return lines
+	}
+	told := d.AtKafka() && k.conflict == kafkagroup.NoConflict
+	idle := d.RunsInZooKeeper() && k.Holder == nil && len(k.Clients) == 0 && k.Error == nil
+	if !told && !idle {
 		lines = append(lines, Whereabout{"in Kafka", k.Summary})
 	}
 	return lines

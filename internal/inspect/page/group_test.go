@@ -57,6 +57,7 @@ func TestViewsTellOfLossesAndPlacements(t *testing.T) {
 		&groupView{site: &site{}, group: "g"}: `"overtaken":true`,
 	} {
 		f := newFrame(o, 1, map[string]*sentList{})
+		f.status = o.Status()
 		view.render(o, f)
 		sent, _ := json.Marshal(f)
 		for _, part := range []string{want, "from 10 to 200 in t:0", "--topic t:0 --to-earliest"} {

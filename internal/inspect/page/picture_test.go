@@ -69,7 +69,7 @@ func TestPicture(t *testing.T) {
 	}{
 		{"a new group has no column before its first move", "a,a,b,b",
 			[]groups.GroupMove{moveOf(handOver(0, 3, "", "a", -1)), moveOf(), moveOf(handOver(2, 3, "a", "b", 12))},
-			"t 0–1: a×2\nt 2–3: a×1 12ms b×1"},
+			"t 0-1: a×2\nt 2-3: a×1 12ms b×1"},
 		{"a pause without a new owner", "a,b",
 			[]groups.GroupMove{moveOf(handOver(0, 0, "a", "a", 3000))},
 			"t 0: a×1 3000ms a×1\nt 1: b×2"},
@@ -149,13 +149,13 @@ func TestLabelsAreShortAndDistinct(t *testing.T) {
 
 func TestListPartitions(t *testing.T) {
 	list := []registry.TopicPartition{{Topic: "a", Number: 0}, {Topic: "a", Number: 1}, {Topic: "a", Number: 2}, {Topic: "a", Number: 7}, {Topic: "b", Number: 8}}
-	if got := listPartitions(list); got != "a 0–2, 7; b 8" {
+	if got := listPartitions(list); got != "a:0-2,7 b:8" {
 		t.Error(got)
 	}
 	for n := range int32(10) {
 		list = append(list, registry.TopicPartition{Topic: "c", Number: 2 * n})
 	}
-	if got := listPartitions(list); got != "a 0–2, 7; b 8; c 0 and 9 more" {
+	if got := listPartitions(list); got != "a:0-2,7 b:8 c:0 and 9 more" {
 		t.Error(got)
 	}
 }

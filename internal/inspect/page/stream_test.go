@@ -138,7 +138,7 @@ func TestGroupComesAndGoes(t *testing.T) {
 			}}}
 		o.set(observe(g).latest)
 		frame := next()
-		wantIn(t, frame, `"partitions":"t 0–1","lag":5`, `"owner":"(not a member)"`, `muster registry get '/consumers/a%E2%80%AEb/ids/m' --registry-root /prod`)
+		wantIn(t, frame, `"partitions":"t:0-1","lag":5`, `"owner":"(not a member)"`, `muster registry get '/consumers/a%E2%80%AEb/ids/m' --registry-root /prod`)
 		if strings.Contains(frame, "raw value") || strings.Contains(frame, "\u202e") {
 			t.Errorf("unsafe text in %s", frame)
 		}
@@ -161,7 +161,7 @@ func TestClusterViewHidesValuesAndRepairs(t *testing.T) {
 		must(t, err)
 		next := follow(t, newSite(Sources{Observer: observe(), Store: store, Endpoints: []string{"https://root:s3cret@etcd:2379"}}), "view=cluster")
 		all := next()
-		wantIn(t, all, `"at":0,"busy":true`)
+		wantIn(t, all, `"state":"open","doubt":"the doctor is examining the registry"`)
 		for end := time.Now().Add(doctorLimit); !strings.Contains(all, "severity") && time.Now().Before(end); {
 			all += next()
 		}

@@ -57,7 +57,7 @@ type Topics interface {
 // PartitionNames reads the PartitionsFlag.
 func PartitionNames(c *cli.Command) (names []PartitionName, _ error) {
 	for _, text := range c.StringSlice("topic") {
-		more, err := ParsePartitions("--topic", text)
+		more, err := ParsePartitions("--topic (--partition)", text)
 		if err != nil {
 			return nil, err
 		}

@@ -24,7 +24,7 @@ import (
 
 const (
 	// detailsLimit bounds the look at the daemons if the registry has named the owner. A caller must not wait for them.
-	detailsLimit = time.Second
+	detailsLimit = 2 * time.Second
 	// ownerPoll is how often --wait looks for an owner that has no key in the registry.
 	ownerPoll = time.Second
 )
@@ -156,7 +156,7 @@ func (p *partitionOwner) print(w io.Writer) {
 	if p.Member == nil {
 		return
 	}
-	offset, lag := output.OrUnknown(p.Offset, !p.noOffset, "none"), output.OrUnknown(p.Lag, !p.noOffset && !p.noLog, "-")
+	offset, lag := output.OrUnknown(p.Offset, p.Offset == nil && !p.noOffset, "none"), output.OrUnknown(p.Lag, p.Lag == nil && !p.noOffset && !p.noLog, "-")
 	output.Row(w, "TOPIC", "PARTITION", "MEMBER", "ADDRESS", "TOKEN", "AT", "HOST", "PID", "OFFSET", "LAG")
 	output.Row(w, p.Topic, p.Partition, *p.Member, output.Or(p.Address, "-"), output.Or(p.Token, "-"), *p.At, output.Cell(output.Or(p.Host, "-")), output.Or(p.PID, "-"), offset, lag)
 	for _, o := range p.AlsoOwned {
