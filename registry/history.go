@@ -58,8 +58,8 @@ type HistoryRecord struct {
 	// "died" followed by the evidence of the death in parentheses. "reserved" means that the member
 	// has left and keeps its place. With "drained" and "undrained" only the registration ends.
 	Departure string `json:"departure,omitempty"`
-	// Noticed marks a Departure that a daemon has written because nobody else did. With Late, that daemon has not
-	// seen the session end, so it may have ended long before.
+	// Noticed marks a Departure or a release that a daemon has written because nobody else did. With Late, that
+	// daemon has not seen the keys go, so they may have gone long before.
 	Noticed bool `json:"noticed,omitempty"`
 	Late    bool `json:"late,omitempty"`
 

@@ -54,7 +54,7 @@ func TestEachCommandTakesEachNameOfAPartition(t *testing.T) {
 	f := &front{t: t, etcd: daemon.EtcdEndpoints()[0]}
 	f.want(0, "topics create orders --partitions 4")
 	f.want(0, "topics create other")
-	for _, to := range []string{"orders:3", "orders/3", "orders -p 3", "orders -p orders-3", "-p orders:3"} {
+	for _, to := range []string{"orders:3", "orders/1-3", "orders -p 3", "orders -p orders-3", "-p orders:3"} {
 		if status, out := f.call("x\n", "produce "+to); status != 0 {
 			t.Errorf("produce %s: %s", to, out)
 		}
@@ -80,6 +80,7 @@ func TestEachCommandTakesEachNameOfAPartition(t *testing.T) {
 		f.want(0, "groups owner g --wait 30s --topic "+name)
 	}
 	for _, name := range []string{"orders:3", "orders-3"} {
+		f.want(0, "groups list --topic "+name, " g stable ")
 		f.want(0, "consume -e -o json "+name, `"partition":3`)
 		if out := f.want(0, "consume -e "+strings.Replace(name, "3", "2", 1)); strings.Contains(out, "x") {
 			t.Errorf("partition 2 has no record: %s", out)
@@ -89,6 +90,10 @@ func TestEachCommandTakesEachNameOfAPartition(t *testing.T) {
 		f.want(1, command+" --topic other", "topic other is not in the group: group g has orders:0-3")
 		f.want(1, command+" --partition 4", "orders:4 is not in the group")
 	}
+	if out := f.want(0, "offsets reset g --to-offset 0 --topic orders --partition 3", "orders 3 "); strings.Contains(out, "orders 2 ") {
+		t.Errorf("--partition does not narrow --topic: %s", out)
+	}
+	f.want(2, "offsets reset g --to-offset 0 --topic orders --partition other:0", "is no partition of --topic orders")
 	f.want(1, "groups history --topic odrers", "topic odrers does not exist")
 	f.want(0, "groups history --topic orders:3", "g a claimed orders:3 ")
 	stop()

@@ -40,6 +40,12 @@ func (r *Report) addTroubles(root registry.Root, troubles []groups.Report) {
 	}
 }
 
+// DropRepeats removes the findings that only repeat a daemon's problems, for a caller who has those fresher.
+func (r *Report) DropRepeats() {
+	r.Findings = slices.DeleteFunc(r.Findings, func(f Finding) bool { return f.repeats })
+	r.settle()
+}
+
 // findingOf returns the finding that repeats a trouble.
 func findingOf(root registry.Root, t groups.Report) Finding {
 	key := root.Key("/")
@@ -56,5 +62,6 @@ func findingOf(root registry.Root, t groups.Report) Finding {
 		f.Means, f.Do = "a daemon reports a problem that this version of Muster does not know", "upgrade this program"
 	}
 	f.Group, f.Broker, f.Record = t.Group, t.Broker, t.Record
+	f.repeats = true
 	return f
 }

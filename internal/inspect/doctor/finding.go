@@ -41,6 +41,7 @@ type Finding struct {
 	// ShorterLogs has the offset from which the records are lost, for those of LostLogs whose logs have kept earlier records.
 	ShorterLogs map[string]map[int32]int64 `json:"shorter_logs,omitempty"`
 
+	repeats   bool             // it only repeats a daemon's problem
 	problem   string           // the name of the daemon's problem that says the same, if there is one
 	suspicion bool             // to be confirmed by a second look
 	early     bool             // it has not lasted long enough: it may be confirmed later, but confirms nothing

@@ -247,8 +247,8 @@ func (d *Description) setOutsiders(f outsiders, inZooKeeper bool) {
 		}
 		hasGroup := equal(d.RunsAt, &o.At)
 		mayHaveGroup := hasGroup || d.RunsAt == nil && idleHere
-		if o.Error != nil && !mayHaveGroup && !taken {
-			continue // the members here have the partitions, and other lines tell of that failure
+		if o.Error != nil && !mayHaveGroup && !(taken && o.At == AtKafka) {
+			continue // another address has the partitions, and other lines tell of that failure
 		}
 		d.Outside = append(d.Outside, *o)
 		for i := range d.Partitions {

@@ -168,6 +168,18 @@ func daemonEvents(ctx context.Context, st registry.Store, root registry.Root, re
 	return events, nil
 }
 
+// DateOutages gives each daemon that is down the time at which an Observer noticed that, and drops those before since.
+func DateOutages(events []Event, troubles []Report, since time.Time) []Event {
+	for _, t := range troubles {
+		for i := range events {
+			if e := &events[i]; t.Kind == TroubleDaemonDown && e.Action == ActionDown && equal(e.Broker, t.Broker) {
+				e.Time, e.AtLatest = new(t.Since.UTC()), true // the Observer may have started later
+			}
+		}
+	}
+	return slices.DeleteFunc(events, func(e Event) bool { return e.Action == ActionDown && e.Time != nil && e.Time.Before(since) })
+}
+
 // plainEntry returns an entry that names no member and no partition.
 func plainEntry(revision int64, at *time.Time, action, reason string) Entry {
 	return Entry{Revision: revision, Time: at, Action: action, Partitions: []PartitionName{}, Reason: &reason}

@@ -2,15 +2,18 @@ package groups
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/muster-io/muster/internal/group/history"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
 )
 
 // Nobody records the end of a lease. If another member takes over, its claim dates the death. Otherwise a daemon's
-// Observer writes an entry, so that the death has a time in the history, and after that daemon's restart.
+// Observer writes an entry, so that the death has a time in the history, and after that daemon's restart. It does the
+// same for the owner keys that vanish under a living member, as with their topic.
 
 // recordAfter leaves the entry to a successor, or to a daemon or an agent that knows more about the death.
 const recordAfter = time.Second
@@ -18,9 +21,11 @@ const recordAfter = time.Second
 // deaths are those of a group that no entry records or follows.
 type deaths struct {
 	members []string
-	last    registry.KV // the newest entry of the history, without its value
-	seen    time.Time   // when the Observer first found them
-	late    bool        // it was not watching, so they may be much older
+	lost    []Entry         // the ownerships of living members whose keys are gone
+	deleted map[string]bool // their topics that no longer exist; set for a poll
+	last    registry.KV     // the newest entry of the history, without its value
+	seen    time.Time       // when the Observer first found them
+	late    bool            // it was not watching, so they may be much older
 	tried   bool
 }
 
@@ -30,8 +35,13 @@ func findDeaths(told []Entry, entries []registry.KV, now present) (d deaths) {
 		if e.Time != nil {
 			break
 		}
-		if _, back := now.registered[e.Member]; !back && slices.ContainsFunc(e.Causes, history.IsDeath) {
+		_, registered := now.registered[e.Member]
+		hasKey := func(p PartitionName) bool { return now.tokens[p.partition()] != 0 }
+		switch died := slices.ContainsFunc(e.Causes, history.IsDeath); {
+		case died && !registered:
 			d.members = append(d.members, e.Member)
+		case !died && registered && !slices.ContainsFunc(e.Partitions, hasKey):
+			d.lost = append(d.lost, e)
 		}
 	}
 	for _, kv := range entries {
@@ -48,15 +58,16 @@ func (g *observed) noteDeaths(now time.Time, found deaths) {
 	g.deaths = found
 	g.deaths.seen = now
 	g.deaths.late = g.layout == nil
-	if len(before.members) > 0 && len(found.members) > 0 && !slices.ContainsFunc(found.members, func(id string) bool { return !slices.Contains(before.members, id) }) {
+	isNew := func(id string) bool { return !slices.Contains(before.members, id) }
+	if len(found.members)+len(found.lost) > 0 && len(found.lost) <= len(before.lost) && !slices.ContainsFunc(found.members, isNew) {
 		g.deaths.seen, g.deaths.late = before.seen, before.late
 	}
 }
 
 // planDeaths returns the deaths that the poll records, or nil. It keeps the group urgent until the first attempt.
-func (g *observed) planDeaths(now time.Time) *deaths {
+func (g *observed) planDeaths(now time.Time, topics *keys.Topics) *deaths {
 	switch {
-	case len(g.deaths.members) == 0:
+	case len(g.deaths.members)+len(g.deaths.lost) == 0:
 		return nil
 	case now.Sub(g.deaths.seen) < recordAfter:
 		g.urgent = true
@@ -64,7 +75,28 @@ func (g *observed) planDeaths(now time.Time) *deaths {
 	}
 	planned := g.deaths
 	g.deaths.tried = true
+	planned.deleted = map[string]bool{}
+	for _, e := range planned.lost {
+		for _, p := range e.Partitions {
+			planned.deleted[p.Topic] = !topics.Exists[p.Topic]
+		}
+	}
 	return &planned
+}
+
+// releaseOf returns the entry that the member would have written, had it still had the keys.
+func (d *deaths) releaseOf(e Entry) registry.HistoryRecord {
+	rec := registry.HistoryRecord{Member: e.Member, Action: registry.ActionReleased, Partitions: map[string][]string{}, Noticed: true, Late: d.late}
+	for _, p := range e.Partitions {
+		rec.Partitions[p.Topic] = append(rec.Partitions[p.Topic], p.partition().Name())
+	}
+	topics := slices.Sorted(maps.Keys(rec.Partitions))
+	rec.Causes = history.AboutAll(history.TopicDeleted, topics)
+	if slices.ContainsFunc(topics, func(topic string) bool { return !d.deleted[topic] }) {
+		rec.Causes = history.About(history.KeyDeleted)
+	}
+	rec.Reason = history.Reason(e.Member, rec.Causes)
+	return rec
 }
 
 // recordDeaths writes nothing if the history has changed, so each death gets one entry however many daemons observe.
@@ -80,6 +112,9 @@ func (w *watcher) recordDeaths(ctx context.Context, p *poll) {
 		for _, id := range d.members[:min(len(d.members), registry.MaxTxnOps-len(t.If))] { // the next layout has the rest
 			t.If = append(t.If, registry.Absent(paths.ID(id)))
 			t.Then = append(t.Then, history.Noticed(paths, id, d.seen, d.late))
+		}
+		for _, e := range d.lost[:min(len(d.lost), registry.MaxTxnOps-len(t.Then))] {
+			t.Then = append(t.Then, history.Put(paths, d.releaseOf(e), d.seen.UnixMilli(), 0))
 		}
 		if _, err := w.store.Txn(ctx, t); err != nil && !d.tried && ctx.Err() == nil {
 			w.log.Warn("cannot record the time of a death in the history, trying again", "group", p.groups[i].name, "error", err)

@@ -57,11 +57,11 @@ func TestARestartHidesNoDeadGroup(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := stageWithOwner(t)
 		var died time.Time
-		s.observeFor(10*time.Second, func() { s.dies("a"); died = time.Now() })
+		s.observeFor(time.Minute, func() { s.dies("a"); died = time.Now() })
 		if e := s.lastHour(); e.Time == nil || e.AtLatest || e.Time.Sub(died).Abs() > time.Second {
 			t.Errorf("%+v, want the death at %v", e, died)
 		}
-		found := s.observeFor(time.Minute, func() {})
+		found := s.observeFor(0, func() {})
 		if len(found) != 1 || found[0].Kind != groups.TroubleMembersLost || found[0].Since.Sub(died).Abs() > time.Second {
 			t.Errorf("after a restart, the troubles are %+v", found)
 		}
@@ -90,6 +90,21 @@ func TestADeathThatNobodyHasSeenGetsBounds(t *testing.T) {
 		}
 		if e := s.lastHour(); e.Time == nil || !e.AtLatest {
 			t.Errorf("after a daemon's start: %+v", e)
+		}
+	})
+}
+
+func TestKeysThatGoWithTheirTopicAreAMove(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := stageWithOwner(t)
+		s.observeFor(10*time.Second, func() { s.write(registry.Delete(root.Topic("t")), registry.Delete(s.paths.Owners()+"t/1-0")) })
+		list, _, err := groups.History(t.Context(), s.st, root, "g", groups.HistoryFilter{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		moves := groups.MovesOf(list)
+		if last := moves[len(moves)-1]; len(list) != 2 || last.Cause != "topic t was deleted" || last.Time.IsZero() || len(last.Handovers) != 1 {
+			t.Errorf("the entries are %+v, and the last move is %+v", list, last)
 		}
 	})
 }

@@ -282,7 +282,7 @@ func (s *observerState) plan(now time.Time, wanted map[string]bool) (_ *poll, ne
 		g.urgent = false
 		p.groups[i].askHold = s.planHold(now, p, g, wanted[g.name])
 		if s.recordsDeaths {
-			p.groups[i].deaths = g.planDeaths(now)
+			p.groups[i].deaths = g.planDeaths(now, s.topics)
 		}
 	}
 	s.planStarts(now, p)

@@ -27,6 +27,8 @@ type detector struct {
 	find func(*Facts) (what, why string)
 	// due returns the time before which the condition is no Trouble. It may be nil.
 	due func(*Facts) time.Time
+	// began returns since when the registry shows the condition, for an Observer that has just started. It may be nil.
+	began func(*Facts) time.Time
 	// complete sets the Record, or a better Since than the Observer's first sight. It may be nil.
 	// active is when the group was last at work.
 	complete func(t *Trouble, f *Facts, active time.Time)
@@ -61,7 +63,7 @@ func detectors() map[TroubleKind]detector {
 		TroubleRecordFailing:     shareDetector(TroubleRecordFailing),
 		TroubleDeadLetters:       shareDetector(TroubleDeadLetters),
 		TroubleNoMembers:         {find: findNoMembers, complete: sinceActive},
-		TroubleMembersLost:       {find: findCollapse, complete: sinceActive},
+		TroubleMembersLost:       {find: findCollapse, began: func(f *Facts) time.Time { return f.LastMove.Time }, complete: sinceActive},
 		TroublePastEnd:           {find: findPastEnd},
 		TroubleMissingTopic:      {find: findMissingTopic},
 		TroubleFallingBehind:     {find: findFallingBehind, complete: sinceFalling},
@@ -109,6 +111,7 @@ func (k TroubleKind) row() problem.Row {
 type troubles struct {
 	since  map[TroubleKind]time.Time
 	active time.Time // when the group last had members
+	seen   bool      // it has had a step
 	waited bool      // for a trouble of the cluster, at the latest step
 
 	unowned      string    // the members and the partitions without an owner, when there last were any
@@ -178,6 +181,9 @@ func (t *troubles) step(now time.Time, f *Facts, symptoms []symptom) []Trouble {
 			t.since = map[TroubleKind]time.Time{}
 		}
 		since := cmp.Or(t.since[s.kind], now)
+		if !t.seen && s.began != nil { // a daemon's restart does not begin the delay anew
+			since = lag.Earlier(s.began(f), since)
+		}
 		t.since[s.kind] = since
 		notDue := s.due != nil && now.Before(s.due(f))
 		if now.Sub(since) < s.row.Delay || notDue || slices.Contains(explained, s.row.Kind) {
@@ -190,6 +196,7 @@ func (t *troubles) step(now time.Time, f *Facts, symptoms []symptom) []Trouble {
 		found = append(found, trouble)
 		explained = append(explained, s.row.Explains...)
 	}
+	t.seen = true
 	return found
 }
 

@@ -42,7 +42,8 @@ type changeRow struct {
 
 // readChanges reads only the groups that have changed last, and only if they have changed again.
 func (s *site) readChanges(ctx context.Context) *changes {
-	names, version := s.Observer.Latest().LatestChanged(shownChanges)
+	o := s.Observer.Latest()
+	names, version := o.LatestChanged(shownChanges)
 	if last := s.changes.latest.Load(); last != nil && last.version == version && last.Problem == "" {
 		same := *last
 		same.at = time.Now()
@@ -53,7 +54,7 @@ func (s *site) readChanges(ctx context.Context) *changes {
 	events, err := groups.LatestEvents(ctx, s.Store, s.Root, names, shownChanges)
 	c := &changes{Problem: errorText(err), Command: s.commands.Plain("groups history --since 1h"), version: version, at: time.Now()}
 	seen := map[int64]int{} // one revision may have several entries
-	for _, e := range events {
+	for _, e := range groups.DateOutages(events, o.ClusterTroubles(), time.Time{}) {
 		line := e.Lines()[0]
 		r := changeRow{Time: millis(e.Time), GroupID: url.QueryEscape(orZero(e.Group)), Group: name(orZero(e.Group)), Member: brief(line.Member),
 			Action: text(line.Action), Partitions: text(safetext.Abridge(line.Partitions, maxChangeText)), Reason: brief(line.Reason)}

@@ -93,7 +93,9 @@ func (s *site) examine(ctx context.Context) *examination {
 	d := doctor.Doctor{Store: s.Store, Root: s.Root, Ask: doctor.Network(s.Dialer), Etcd: s.Etcd,
 		Known:   func(f doctor.Finding) bool { return slices.ContainsFunc(known, f.IsToldBy) },
 		Waiting: func(n int, _ time.Duration) { s.suspicions.Store(int64(n)) }}
-	e.report, e.err = d.Examine(ctx)
+	if e.report, e.err = d.Examine(ctx); e.err == nil {
+		e.report.DropRepeats()
+	}
 	e.at = time.Now()
 	return e
 }

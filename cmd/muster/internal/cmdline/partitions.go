@@ -12,10 +12,14 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// PartitionsFlag returns the flag that PartitionNames reads. It has both names, so that no user must remember which a command wants.
-func PartitionsFlag() cli.Flag {
-	return &cli.StringSliceFlag{Name: "topic", Aliases: []string{"partition"}, Config: Trimmed(),
-		Usage: "only this `TOPIC[:PARTITION,…]`; may be given more than once"}
+// TopicFlag returns one of the two flags that PartitionNames reads.
+func TopicFlag() cli.Flag {
+	return &cli.StringSliceFlag{Name: "topic", Config: Trimmed(), Usage: "only this `TOPIC[:PARTITION,…]`; may be given more than once"}
+}
+
+// PartitionFlag returns the other one. Both take the same names, so that no user must remember which a command wants.
+func PartitionFlag() cli.Flag {
+	return &cli.StringSliceFlag{Name: "partition", Config: Trimmed(), Usage: "only this `[TOPIC:]PARTITION`; beside one --topic, only these partitions of it"}
 }
 
 // Partitions is a topic, or some of its partitions.
@@ -42,6 +46,7 @@ type PartitionName struct {
 	topic      string // empty if the text has no separator
 	list       string
 	slash      bool
+	within     string // the topic that another flag has named
 }
 
 func (n PartitionName) String() string { return n.text }
@@ -54,16 +59,28 @@ type Topics interface {
 	Default() (string, error)
 }
 
-// PartitionNames reads the PartitionsFlag.
-func PartitionNames(c *cli.Command) (names []PartitionName, _ error) {
-	for _, text := range c.StringSlice("topic") {
-		more, err := ParsePartitions("--topic (--partition)", text)
-		if err != nil {
-			return nil, err
+// PartitionNames reads --topic and --partition. Given both, the second narrows the first.
+func PartitionNames(c *cli.Command) ([]PartitionName, error) {
+	var topics, partitions []PartitionName
+	for flag, names := range map[string]*[]PartitionName{"topic": &topics, "partition": &partitions} {
+		for _, text := range c.StringSlice(flag) {
+			more, err := ParsePartitions("--"+flag, text)
+			if err != nil {
+				return nil, err
+			}
+			*names = append(*names, more...)
 		}
-		names = append(names, more...)
 	}
-	return names, nil
+	if len(topics) == 0 || len(partitions) == 0 {
+		return append(topics, partitions...), nil
+	}
+	if len(topics) > 1 || topics[0].topic != "" {
+		return nil, WrongUse("--partition goes with at most one --topic, which names no partition; write TOPIC:PARTITION for each")
+	}
+	for i := range partitions {
+		partitions[i].within = topics[0].text
+	}
+	return partitions, nil
 }
 
 var (
@@ -159,7 +176,16 @@ func (n PartitionName) numbers() (numbers []int32, _ error) {
 }
 
 // Resolve says what the name means. It does not check that the partitions exist.
-func (n PartitionName) Resolve(known Topics) (Partitions, error) { return n.resolve(known, false) }
+func (n PartitionName) Resolve(known Topics) (Partitions, error) {
+	if n.within == "" {
+		return n.resolve(known, false)
+	}
+	p, err := n.resolve(onlyTopic{n.within, known}, false)
+	if err == nil && (p.Topic != n.within || len(p.Numbers) == 0) {
+		err = WrongUse("%s %s is no partition of --topic %s", n.flag, n.text, n.within)
+	}
+	return p, err
+}
 
 // ResolveOne is Resolve for a command that takes a single partition, so that 1-3 can only be a key.
 func (n PartitionName) ResolveOne(known Topics) (Partitions, error) { return n.resolve(known, true) }
@@ -248,27 +274,36 @@ func ByTopic(list []Partitions) map[string][]int32 {
 }
 
 // ParseOnePartition reads the name of a single partition of a known topic. It needs no look at that topic, and so
-// takes 1-3 for no key.
+// takes orders/1-3 for a key without checking its home.
 func ParseOnePartition(topic, text string) (number int32, ok bool) {
 	names, err := ParsePartitions("--partition", text)
 	if err != nil || len(names) != 1 {
 		return 0, false
 	}
-	p, err := names[0].ResolveOne(onlyTopic(topic))
+	if _, number, isPair := names[0].pair(); isPair && names[0].slash {
+		return number, names[0].topic == topic && number < registry.MaxPartitions
+	}
+	p, err := names[0].ResolveOne(onlyTopic{name: topic})
 	if err != nil || p.Topic != topic || len(p.Numbers) != 1 {
 		return 0, false
 	}
 	return p.Numbers[0], true
 }
 
-// onlyTopic is a topic whose partitions are not known.
-type onlyTopic string
+// onlyTopic hides all other topics. If known is nil, the topic exists, and its partitions are unknown.
+type onlyTopic struct {
+	name  string
+	known Topics
+}
 
-func (t onlyTopic) Default() (string, error) { return string(t), nil }
+func (t onlyTopic) Default() (string, error) { return t.name, nil }
 
 func (t onlyTopic) Homes(topic string) (map[int32]int32, error) {
-	if topic != string(t) {
+	switch {
+	case topic != t.name:
 		return nil, nil
+	case t.known == nil:
+		return map[int32]int32{}, nil
 	}
-	return map[int32]int32{}, nil
+	return t.known.Homes(topic)
 }

@@ -102,7 +102,7 @@ func (t *GroupTopics) Default() (string, error) {
 
 func (t *GroupTopics) text(own map[string]map[int32]int32) string {
 	if len(own) == 0 {
-		return "group " + safetext.Name(t.group) + " has no topic"
+		return "group " + safetext.Name(t.group) + " does not exist, or has no topic"
 	}
 	var list []string
 	for _, topic := range slices.Sorted(maps.Keys(own)) {

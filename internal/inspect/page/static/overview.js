@@ -151,8 +151,9 @@ function drawRows() {
  * @param {Group} g
  */
 function searched(g) {
-  const healthy = g.troubles.length === 0 && !g.waitsFor && g.state !== 'unknown';
-  return [row(g), card(g), stateName(g), g.placed ?? '', healthy && 'healthy'];
+  // muster groups list has these words for the first two.
+  const health = g.troubles.length ? 'needs-you' : g.waitsFor ? 'held-up' : g.state !== 'unknown' && 'healthy';
+  return [row(g), card(g), stateName(g), g.placed ?? '', health];
 }
 
 function noGroups() {

@@ -18,7 +18,7 @@ export function renderVerdict(store, frame) {
   const v = store.single('verdict');
   problems.update(store.list('problems'));
   findings.update(store.list('findings'));
-  fill(byId('doctor'), v !== undefined && verdict(v, frame.risk !== undefined));
+  fill(byId('doctor'), v !== undefined && verdict(v, frame));
   fill(byId('cluster-risk'), risk(frame.risk));
   fill(byId('cluster-notes'),
     ...(v?.notes ?? []).map((text) => h('p', '', sentence(text))),
@@ -27,12 +27,13 @@ export function renderVerdict(store, frame) {
 
 /**
  * @param {import('./types.js').Verdict} v
- * @param {boolean} atRisk
+ * @param {import('./types.js').Frame} frame
  */
-function verdict(v, atRisk) {
+function verdict(v, frame) {
   const result = v.state === 'unhealthy' ? status('bad', `${count(v.problems, 'problem')}.`)
     : v.state === 'open' ? status('idle', `No verdict yet: ${v.doubt}.`)
-      : atRisk ? status('warn', 'The quorum is at risk.') : status('good', 'Nothing is wrong.');
+      : frame.risk ? status('warn', 'The quorum is at risk.')
+        : frame.unknown?.length ? status('idle', 'No problem is known, but not all can be seen.') : status('good', 'Nothing is wrong.');
   // The summary begins with "healthy", which a doubt would contradict.
   const summary = v.state !== 'open' && v.summary !== '';
   return h('p', '', result,

@@ -16,7 +16,7 @@ func Command() *cli.Command {
 		Commands: []*cli.Command{
 			listCommand(),
 			{Name: "describe", Usage: "show a group's members, and its partitions with owner, offset and lag, wherever it runs", ArgsUsage: "NAME…",
-				Flags: connect.TableFlags(cmdline.PartitionsFlag()), Action: describeGroups},
+				Flags: connect.TableFlags(cmdline.TopicFlag(), cmdline.PartitionFlag()), Action: describeGroups},
 			verifyCommand(),
 			planCommand(),
 			historyCommand(),

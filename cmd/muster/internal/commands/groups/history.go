@@ -12,13 +12,14 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/internal/inspect/groups"
+	"github.com/muster-io/muster/internal/inspect/watch"
 )
 
 func historyCommand() *cli.Command {
 	return &cli.Command{
 		Name: "history", Usage: "print who owned what when, and why it moved, oldest first; without a name, what has changed in the cluster", ArgsUsage: "[NAME]",
 		Flags: connect.Flags(
-			cmdline.PartitionsFlag(),
+			cmdline.TopicFlag(), cmdline.PartitionFlag(),
 			&cli.IntFlag{Name: "limit", Usage: "print only this many of the newest entries"},
 			&cli.StringFlag{Name: "since", Usage: "print only later entries: a duration before now such as 10m, or a time such as 2026-11-30T15:04:05Z"},
 		),
@@ -93,6 +94,11 @@ func showClusterHistory(ctx context.Context, c *cli.Command, cl *connect.Client,
 		return err
 	}
 	cl.Warn(bad)
+	if slices.ContainsFunc(list, func(e groups.Event) bool { return e.Action == groups.ActionDown }) {
+		if observed := watch.Ask(ctx, cl.Store, cl.Root, "").Status; observed != nil {
+			list = groups.DateOutages(list, observed.Troubles, f.Since)
+		}
+	}
 	for _, p := range chosen {
 		// The history may have a topic that no longer exists.
 		named := func(ch groups.Event) bool {

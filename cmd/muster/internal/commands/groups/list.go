@@ -78,6 +78,11 @@ func listGroups(ctx context.Context, c *cli.Command) error {
 				output.Notice(c, "none yet: a group appears when a consumer joins or commits, as with muster consume --group NAME --topic TOPIC")
 			}
 			findAtKafka(ctx, c, cl, found)
+			for i, topic := range filter.topics {
+				if p, err := cmdline.ResolveTopic(topic, cl.Topics(ctx, nil)); err == nil { // otherwise the name stands for itself
+					filter.topics[i] = p.Topic
+				}
+			}
 			list := make([]listedGroup, len(found))
 			for i := range found {
 				list[i] = newListedGroup(&found[i], known.Groups)

@@ -41,7 +41,10 @@ type listFilter struct{ topics, states []string }
 
 func readFilter(c *cli.Command) (listFilter, error) {
 	f := listFilter{topics: cmdline.CommaValues(c, "topic")}
-	for _, topic := range f.topics {
+	for i, topic := range f.topics {
+		if names, err := cmdline.ParsePartitions("--topic", topic); err == nil && len(names) == 1 && names[0].Topic() != "" {
+			topic, f.topics[i] = names[0].Topic(), names[0].Topic() // a group reads all partitions of its topics
+		}
 		if err := registry.ValidateTopicName(topic); err != nil {
 			return f, cmdline.WrongUse("--topic: %w", err)
 		}

@@ -26,14 +26,14 @@ import (
 func pauseCommand() *cli.Command {
 	return &cli.Command{
 		Name: "pause", Usage: "stop the work on a group's partitions until they are resumed; no other partition moves", ArgsUsage: "GROUP",
-		Flags: connect.Flags(cmdline.PartitionsFlag(), reasonFlag(), orderWaitFlag()), Action: pauseGroup,
+		Flags: connect.Flags(cmdline.TopicFlag(), cmdline.PartitionFlag(), reasonFlag(), orderWaitFlag()), Action: pauseGroup,
 	}
 }
 
 func resumeCommand() *cli.Command {
 	return &cli.Command{
 		Name: "resume", Usage: "end a group's pauses", ArgsUsage: "GROUP",
-		Flags: connect.Flags(cmdline.PartitionsFlag(), reasonFlag()), Action: resumeGroup,
+		Flags: connect.Flags(cmdline.TopicFlag(), cmdline.PartitionFlag(), reasonFlag()), Action: resumeGroup,
 	}
 }
 

@@ -18,7 +18,7 @@ import (
 func offsetsDeleteCommand() *cli.Command {
 	return &cli.Command{
 		Name: "delete", Usage: "delete the offsets of a stopped group, or of topics that a running group no longer reads", ArgsUsage: "GROUP",
-		Flags: connect.Flags(cmdline.PartitionsFlag(), storeFlag("both"), cmdline.ForceReadersFlag()),
+		Flags: connect.Flags(cmdline.TopicFlag(), cmdline.PartitionFlag(), storeFlag("both"), cmdline.ForceReadersFlag()),
 		Action: func(ctx context.Context, c *cli.Command) error {
 			d, err := deletionOf(c)
 			if err != nil {

@@ -45,7 +45,7 @@ func offsetsResetCommand() *cli.Command {
 		&cli.StringFlag{Name: "shift-by", Usage: "forward by `N` records, or back if N is negative"},
 		&cli.StringFlag{Name: "from-file", Usage: "to the offsets in the export `FILE`"},
 		&cli.BoolFlag{Name: "to-position", Usage: "to the positions that a ZooKeeper client has kept beside the group's offsets"},
-		cmdline.PartitionsFlag(),
+		cmdline.TopicFlag(), cmdline.PartitionFlag(),
 		&cli.StringFlag{Name: "store", Usage: "registry, topic or both; by default, where the group keeps its offsets"},
 		&cli.BoolFlag{Name: "share", Usage: "create the group as a share group if it does not exist"},
 		eachgroup.MatchFlag(),
