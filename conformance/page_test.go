@@ -88,7 +88,7 @@ func (p *pageRun) watchMembersChange() {
 	w.shows("#members tr", `\Anode-1 \S+ pid \d+ orders:0-1 0 <?\d+ \w+\nnode-2 \S+ pid \d+ orders:2-3 0 .*\nnode-3 \S+ pid \d+ orders:4-5 0 .*\z`)
 
 	p.timed("a death", func() { p.members["node-3"].Kill(); p.showsDeath() })
-	w.shows("#picture tbody tr", `^orders:4(-5)? .*node-3 <?[\d.]+ m?s node-2$`)
+	w.shows("#picture tbody tr", `^orders ?:4(-5)? .*node-3 <?[\d.]+ m?s node-2$`)
 
 	p.members["node-2"].signal(syscall.SIGTERM)
 	w.shows("#moves li", `\A\S+ node-2 left .*from node-2 to node-1, gap of `)
@@ -178,7 +178,7 @@ func (p *pageRun) watchKafkaClients() {
 		w.shows("#group", fmt.Sprintf(`^search stable .* Members %d Partitions owned [\d,]+ of [\d,]+ Lag 0 `, i+1))
 	}
 	w.shows("#members tr", `\A(indexer-[[:xdigit:]]{8} indexer-[-[:xdigit:]]{36} .* clicks:\d+-\d+ .*\n?){3}\z`)
-	w.shows("#picture tbody tr", `^clicks:\d+-\d+ .* [\d.]+ m?s indexer-[[:xdigit:]]{8}$`)
+	w.shows("#picture tbody tr", `^clicks ?:\d+-\d+ .* [\d.]+ m?s indexer-[[:xdigit:]]{8}$`)
 	w.shows("#partitions tr", `\Aclicks:0 indexer-\S+ .* <?\d+ (s|min)$`)
 	p.review("large-group")
 	w.holds(`document.querySelectorAll('#partitions tr').length === 30`)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/authority"
 	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
@@ -334,8 +335,8 @@ type Whereabout struct{ Label, Text string }
 // Whereabouts returns one line that says who has the group, and then only lines that add to it. It is empty in
 // a cluster that has only Muster's address.
 func (d *Description) Whereabouts() (lines []Whereabout) {
-	if d.Authority != "" {
-		lines = append(lines, Whereabout{"who has it", d.Authority})
+	if who := cmp.Or(d.Authority, d.observedAuthority()); who != "" {
+		lines = append(lines, Whereabout{"who has it", who})
 	}
 	for _, o := range d.Outside {
 		if o.Error != nil {
@@ -360,4 +361,18 @@ func (d *Description) Whereabouts() (lines []Whereabout) {
 		lines = append(lines, Whereabout{"in Kafka", k.Summary})
 	}
 	return lines
+}
+
+// observedAuthority takes the place of Authority in an Observer's description of a group that runs at Muster alone.
+func (d *Description) observedAuthority() string {
+	if d.InKafka == nil || len(d.Members) == 0 || d.MayRunElsewhere() {
+		return ""
+	}
+	users := authority.Facts{KafkaGroup: d.Kind != KindRegistry && d.Kind != KindMixed}
+	for _, m := range d.Members {
+		if !users.KafkaGroup {
+			users.Members = append(users.Members, m.ID)
+		}
+	}
+	return users.Summary()
 }

@@ -87,7 +87,7 @@ type topicRow struct {
 
 func (v *clusterView) render(o *groups.Observation, f *frame) {
 	// What an earlier viewer has left behind, or a read that hangs, must not pass for the present.
-	const maxAge = inventoryInterval + readLimit
+	const maxAge = inventoryInterval + readLimit + heartbeat
 	inv := orZero(v.inventory.latest.Load())
 	if f.Now-inv.At > maxAge.Milliseconds() {
 		inv = inventory{}

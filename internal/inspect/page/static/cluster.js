@@ -31,7 +31,7 @@ export function render(store, frame) {
   fill(byId('cluster-problem'), inventory.problem);
   daemons.update(daemonRows);
   etcdMembers.update(store.list('etcd-members'));
-  fill(byId('etcd-note'), sentence(etcd.problem), copyButton(etcd.command));
+  fill(byId('etcd-note'), sentence(etcd.problem) || (store.list('etcd-members').length === 0 && 'Asking them…'), copyButton(etcd.command));
   topics.update(topicRows);
   fill(byId('no-topics'), topicRows.length === 0 && (read ? 'No topics yet. Create one with: muster topics create NAME' : 'The topics are unknown.'));
 }

@@ -38,7 +38,7 @@ function verdict(v, frame) {
   const summary = v.state !== 'open' && v.summary !== '';
   return h('p', '', result,
     h('span', 'quiet', summary && ` ${sentence(v.summary)} Examined at `, summary && at(v.at), summary && '.',
-      v.state === 'unhealthy' && v.doubt !== '' && ` ${sentence(v.doubt)}`,
+      v.state === 'unhealthy' && !summary && v.doubt !== '' && ` ${sentence(v.doubt)}`,
       v.unsettled > 0 && ` ${number(v.unsettled)} could not be judged while things were changing.`,
       v.omitted > 0 && ` Not shown: ${number(v.omitted)} more.`,
       v.busy && v.doubt === '' && ' Examining again…'),
