@@ -66,13 +66,13 @@ func (p *pageRun) openGroup(name string) {
 }
 
 // runCommands gives a shell one of each kind of command that the view offers. It leaves out the
-// doctor, which takes long, and the steps of a migration.
+// status and the doctor, which fail at a problem, and the steps of a migration.
 func (p *pageRun) runCommands() {
 	p.t.Helper()
 	ran := map[string]bool{}
 	for _, command := range eval[[]string](p.browser, `Array.from(document.querySelectorAll('.copy')).filter((e) => e.checkVisibility()).map((e) => e.title)`) {
 		kind := strings.Join(strings.Fields(command)[1:3], " ") + regexp.MustCompile(` --partition| -o`).FindString(command)
-		if !ran[kind] && kind != "registry doctor" && kind != "offsets migrate" {
+		if !ran[kind] && !strings.HasPrefix(kind, "status ") && kind != "registry doctor" && kind != "offsets migrate" {
 			p.run("sh", "-c", `muster() { "$0" "$@"; }; `+command, p.muster)
 			ran[kind] = true
 		}

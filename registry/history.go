@@ -146,6 +146,20 @@ func ParseHistory(kv KV) (HistoryRecord, error) {
 	return rec, nil
 }
 
+// PartitionList returns the Partitions, sorted. It leaves out a name that ParseHistory would refuse.
+func (rec HistoryRecord) PartitionList() (list []Partition) {
+	for topic, names := range rec.Partitions {
+		list = slices.Grow(list, len(names))
+		for _, name := range names {
+			if home, number, err := parsePartitionName(name); err == nil {
+				list = append(list, Partition{Topic: topic, Home: home, Number: number})
+			}
+		}
+	}
+	slices.SortFunc(list, ComparePartitions)
+	return list
+}
+
 // PruneHistory deletes the oldest entries of the group's history until keep are left.
 // Several callers may prune at once, because an entry's place in the order never changes.
 func PruneHistory(ctx context.Context, st Store, group GroupPaths, keep int) error {

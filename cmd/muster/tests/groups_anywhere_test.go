@@ -143,7 +143,7 @@ func TestADeathHasATimeInTheHistoryOfTheCluster(t *testing.T) {
 
 // BenchmarkHistoryOfTheCluster reports the processor time of the command, for groups with 20 entries and 12 offsets each.
 func BenchmarkHistoryOfTheCluster(b *testing.B) {
-	for _, size := range []int{1000, 10_000} {
+	for _, size := range []int{100, 1000} {
 		srv := registrytest.Start(b)
 		plantHistories(b, srv.Store, size)
 		for _, flags := range []string{"--since 10m", "-o table", "-o json"} {

@@ -52,6 +52,10 @@ func replace(s, keep string, escape func(string) string) string {
 	var b strings.Builder
 	done := 0
 	for i := 0; i < len(s); {
+		if ' ' <= s[i] && s[i] <= '~' { // most of a large result
+			i++
+			continue
+		}
 		r, size := utf8.DecodeRuneInString(s[i:])
 		if r == utf8.RuneError && size == 1 || !unicode.IsGraphic(r) && !strings.ContainsRune(keep, r) && !joins(s[:i], r, s[i+size:]) {
 			b.WriteString(s[done:i])

@@ -162,6 +162,9 @@ func dateEntries(entries []Entry) {
 // of keeps an entry without a time, because it may lie in any period.
 func (f HistoryFilter) of(entries []Entry) []Entry {
 	found := []Entry{}
+	if f.Since.IsZero() {
+		found = slices.Grow(found, len(entries))
+	}
 	for _, e := range entries {
 		if e.Time != nil && e.Time.Before(f.Since) {
 			continue
@@ -223,10 +226,10 @@ func (f HistoryFilter) narrow(moves []registry.Handover) []registry.Handover {
 type past []Entry
 
 func readPast(g *keys.Group) (past, []error) {
-	var list past
+	list := make(past, 0, len(g.History))
 	var bad []error
 	for _, kv := range g.History {
-		e, err := readEntry(g.Paths, kv)
+		e, err := readEntry(kv)
 		if err != nil {
 			bad = append(bad, err)
 			continue
@@ -237,7 +240,7 @@ func readPast(g *keys.Group) (past, []error) {
 	return foldRestarts(list), bad
 }
 
-func readEntry(paths registry.GroupPaths, kv registry.KV) (Entry, error) {
+func readEntry(kv registry.KV) (Entry, error) {
 	rec, err := registry.ParseHistory(kv)
 	if err != nil {
 		return Entry{}, err
@@ -273,17 +276,13 @@ func readEntry(paths registry.GroupPaths, kv registry.KV) (Entry, error) {
 			}
 		}
 	}
-	var list []registry.Partition
-	for topic, names := range rec.Partitions {
-		for _, name := range names {
-			p, err := paths.ParsePartition(paths.TopicOwners(topic) + name)
-			if err != nil {
-				return Entry{}, fmt.Errorf("history %s: %w: partition %q", kv.Key, registry.ErrRecord, name)
-			}
-			list = append(list, p)
+	for topic := range rec.Partitions {
+		if registry.ValidateTopicName(topic) != nil {
+			return Entry{}, fmt.Errorf("history %s: %w: topic %q", kv.Key, registry.ErrRecord, topic)
 		}
 	}
-	slices.SortFunc(list, registry.ComparePartitions)
+	list := rec.PartitionList()
+	e.Partitions = slices.Grow(e.Partitions, len(list))
 	for _, p := range list {
 		e.Partitions = append(e.Partitions, nameOf(p))
 	}

@@ -12,7 +12,7 @@ import (
 // told returns the history as people read it. It gives each cause one wording, and adds
 // the ownerships that ended without a release.
 func (h past) told(revision int64, now present) []Entry {
-	x := explainer{holders: map[registry.Partition]*holding{}, freed: map[registry.Partition][]history.Cause{}}
+	x := explainer{list: make([]Entry, 0, len(h)), holders: map[registry.Partition]*holding{}, freed: map[registry.Partition][]history.Cause{}}
 	for i, n := range h.findSessions(now) {
 		x.add(h[i], n, now)
 	}

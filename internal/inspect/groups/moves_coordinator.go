@@ -11,7 +11,8 @@ import (
 
 // foldRestarts tucks each restart of a static member into the coordinator's entry before it.
 // A restart is a move, but no rebalance, and so has no row in the history.
-func foldRestarts(entries past) (list past) {
+func foldRestarts(entries past) past {
+	list := entries[:0]
 	for _, e := range entries {
 		if n := len(list) - 1; e.record != nil && e.record.Restart && n >= 0 && list[n].record != nil {
 			list[n].restarts = append(list[n].restarts, e)
