@@ -161,7 +161,7 @@ func TestClusterViewHidesValuesAndRepairs(t *testing.T) {
 		must(t, err)
 		next := follow(t, newSite(Sources{Observer: observe(), Store: store, Endpoints: []string{"https://root:s3cret@etcd:2379"}}), "view=cluster")
 		all := next()
-		wantIn(t, all, `"state":"open","doubt":"the doctor is examining the registry"`)
+		wantIn(t, all, `"state":"open"`, `"summary":"","at":0`)
 		for end := time.Now().Add(doctorLimit); !strings.Contains(all, "severity") && time.Now().Before(end); {
 			all += next()
 		}
