@@ -250,7 +250,8 @@ func (c *treeCheck) group(group, topic string, h homes, consumers ...string) {
 	leases := map[string]int64{}
 	for _, id := range consumers {
 		want := map[string]any{"version": 1.0, "subscription": map[string]any{topic: 1.0},
-			"pattern": "static", "timestamp": millis, "strategy": []any{"range"}, "notice": matches(sha256Text), "obeys": true}
+			"pattern": "static", "timestamp": millis, "strategy": []any{"range"}, "notice": matches(sha256Text), "obeys": true,
+			"pid": func(v any) bool { pid, _ := v.(float64); return pid > 1 }}
 		if !strings.Contains(id, ":") { // a chosen id does not name the host
 			want["host"] = matches(anyText)
 		}
