@@ -69,7 +69,6 @@ func TestDoctorFindsTenFaults(t *testing.T) {
 		{"offset-below-zero", g.Offset(p(1)), true},
 		{"partition-state-missing", root.PartitionState("repaired", 3), true},
 		{"broker-silent", root.Broker(7), false},
-		{"share-groups-refused", root.Broker(7), false}, // its record has the first format
 		{"state-unknown-leader", root.PartitionState("repaired", 2), true},
 		{"offset-of-deleted-topic", g.Offset(gone), true},
 		{"owner-of-deleted-topic", g.Owner(gone), true},

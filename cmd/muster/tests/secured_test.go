@@ -108,7 +108,8 @@ func (c *trio) useSecured() {
 		c.await(args, text)
 	}
 	c.awaitFindings(doctor.CodeRegistryOpen, doctor.CodeGroupInBothStores, doctor.CodeGroupInBothStores)
-	c.awaitPage("/events?view=cluster", `"findings":3,`)
+	c.awaitPage("/events?view=cluster", `, 1 finding"`) // as in muster status, a migration is no finding
+	c.awaitPage("/events?view=cluster", `"name":"registry-open"`)
 	c.awaitPage("/events?group=shop", "modern")
 	c.want(0, "offsets migrate advance old")
 	c.want(0, "offsets reset old --to-latest --execute")
@@ -119,7 +120,7 @@ func (c *trio) useSecured() {
 func (c *trio) awaitPage(path, text string) {
 	c.t.Helper()
 	d, web := c.daemons[0], page.New()
-	web.Start(page.Sources{Observer: d.Observer(), Store: d.Registry(), Dialer: d.Dialer()})
+	web.Start(page.Sources{Observer: d.Observer(), Store: d.Registry(), Dialer: d.Dialer(), Etcd: d.Registry()})
 	server := httptest.NewServer(web)
 	defer server.Close()
 	defer web.Close()

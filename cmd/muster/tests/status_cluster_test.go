@@ -100,7 +100,7 @@ func TestSituationsOfACluster(t *testing.T) {
 	}
 	f.want(0, "groups list", "a held-up 1", "daemon 2 blocks 2 groups")
 	f.want(1, "brokers forget 2", "stores 1 partition", "(orders)")
-	f.want(1, "doctor --settle 1ms", "leader-not-alive")
+	f.want(1, "doctor --settle 1ms", "daemon-down", "daemon 2 is not registered and leads 1 partition")
 	f.await("groups describe a -o json", `"kind": "unknown"`) // the kind that programs know
 	eyes.await("daemon 2 daemon_down")
 
