@@ -57,7 +57,9 @@ func replace(s, keep string, escape func(string) string) string {
 			continue
 		}
 		r, size := utf8.DecodeRuneInString(s[i:])
-		if r == utf8.RuneError && size == 1 || !unicode.IsGraphic(r) && !strings.ContainsRune(keep, r) && !joins(s[:i], r, s[i+size:]) {
+		invalid := r == utf8.RuneError && size == 1
+		invisible := !unicode.IsGraphic(r) && !strings.ContainsRune(keep, r) && !joins(s[:i], r, s[i+size:])
+		if invalid || invisible {
 			b.WriteString(s[done:i])
 			b.WriteString(escape(s[i : i+size]))
 			done = i + size
@@ -84,7 +86,9 @@ func joins(before string, r rune, after string) bool {
 	}
 	emoji := func(r rune) bool { return r >= 0x2190 && r != utf8.RuneError && unicode.IsSymbol(r) }
 	const asEmoji = '\ufe0f'
-	return shaped(a) && (shaped(b) || unicode.IsMark(a)) || r == joiner && (emoji(a) || a == asEmoji) && emoji(b)
+	inWord := shaped(a) && (shaped(b) || unicode.IsMark(a))
+	inEmoji := r == joiner && (emoji(a) || a == asEmoji) && emoji(b)
+	return inWord || inEmoji
 }
 
 // ProtectCell puts an apostrophe before a CSV cell that a spreadsheet would run as a

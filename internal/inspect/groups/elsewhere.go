@@ -157,7 +157,8 @@ func outsideAtKafka(h groupapi.Hold) *Outside {
 // knowsGroup reports whether another address has the group.
 func (f outsiders) knowsGroup() bool {
 	inZooKeeper := f.zooKeeper != nil && f.zooKeeper.Error == nil
-	return inZooKeeper || f.hold != nil && (f.hold.Taken() || len(f.hold.Waiting) > 0)
+	atKafka := f.hold != nil && (f.hold.Taken() || len(f.hold.Waiting) > 0)
+	return inZooKeeper || atKafka
 }
 
 // doubt returns a clause about the addresses that have not answered, or "".

@@ -146,7 +146,8 @@ func (h *Holds) lookAtClassic(ctx context.Context, names []string, found map[str
 					v.topics = subscription.Topics
 				} else {
 					assigned, err := consumerproto.Partitions(m.MemberAssignment)
-					if g.ProtocolType != protocolType || err != nil && len(m.MemberAssignment) > 0 {
+					unreadable := err != nil && len(m.MemberAssignment) > 0 // it is empty during a rebalance
+					if g.ProtocolType != protocolType || unreadable {
 						v.assignment.Unknown = "only the members can read their assignments, which have the protocol type " + g.ProtocolType
 					}
 					h.addOwner(v, client.KafkaOwner{KafkaMember: member, InstanceID: m.InstanceID, Topics: subscription.Topics}, assigned)

@@ -106,8 +106,9 @@ func ParsePartitions(flag, text string) (names []PartitionName, _ error) {
 		} else if numberList.MatchString(word) {
 			n.list = word
 		}
-		// "orders 3" must not select the whole topic.
-		if i < 0 && len(words) > 1 || i >= 0 && !numberList.MatchString(n.list) {
+		looseWord := i < 0 && len(words) > 1 // "orders 3" must not select the whole topic
+		badList := i >= 0 && !numberList.MatchString(n.list)
+		if looseWord || badList {
 			return nil, malformed
 		}
 		if err := n.check(i >= 0); err != nil {
@@ -130,7 +131,8 @@ func (n PartitionName) check(separated bool) error {
 	if err := registry.ValidateTopicName(topic); err != nil {
 		return WrongUse("%s: %w", n.flag, err)
 	}
-	if _, _, isPair := n.pair(); !separated || isPair && n.slash {
+	_, _, isPair := n.pair()
+	if mayBeKey := isPair && n.slash; !separated || mayBeKey {
 		return nil
 	}
 	_, err := n.numbers()

@@ -128,7 +128,8 @@ func (t *GroupTopics) Check(p cmdline.Partitions) error {
 			_, had := t.former[p.Topic][n]
 			return has || had
 		})
-		return missing, len(missing) > 0 || homes == nil && t.former[p.Topic] == nil
+		lacksTopic := homes == nil && t.former[p.Topic] == nil
+		return missing, len(missing) > 0 || lacksTopic
 	}
 	if _, lacking := lacks(nil); !lacking {
 		return nil

@@ -77,12 +77,13 @@ func ownerFlags(c *cli.Command) (topic, partition *cmdline.PartitionName, err er
 	}
 	topic, errTopic := parse("topic")
 	partition, errPartition := parse("partition")
+	topicHasNumbers := topic != nil && topic.Topic() != ""
 	switch err := cmp.Or(errTopic, errPartition); {
 	case err != nil:
 		return nil, nil, err
 	case c.Duration("wait") < 0:
 		return nil, nil, cmdline.WrongUse("--wait %s: want 0 or more", c.Duration("wait"))
-	case c.IsSet("key") && (partition != nil || topic != nil && topic.Topic() != ""):
+	case c.IsSet("key") && (partition != nil || topicHasNumbers):
 		return nil, nil, errOnePartition
 	case !c.IsSet("key") && partition == nil && (topic == nil || !topic.MayBePartition()):
 		return nil, nil, errOnePartition
