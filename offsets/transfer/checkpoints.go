@@ -17,16 +17,6 @@ func (g *groupOffsets) onlyCheckpoints(list []registry.Partition) bool {
 	return !slices.ContainsFunc(list, func(p registry.Partition) bool { return !g.hasCheckpoints(p.Topic) })
 }
 
-// hasRegistryOffsets does not count checkpoints, which say nothing about the store that the group uses.
-func (g *groupOffsets) hasRegistryOffsets() bool {
-	for p := range g.registry {
-		if !g.hasCheckpoints(p.Topic) {
-			return true
-		}
-	}
-	return false
-}
-
 // resetCheckpoint plans the row of a topic without a log.
 func (g *groupOffsets) resetCheckpoint(row *PlanRow, r Reset) {
 	to := int64(-1)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 
@@ -56,19 +57,20 @@ func (s Stores) Delete(ctx context.Context, d Deletion) (*Deleted, error) {
 	if err != nil {
 		return nil, err
 	}
+	only := selectorOf(d.Only)
 	var inRegistry, inTopic []registry.Partition
 	if d.From.Registry {
-		inRegistry = slices.Concat(d.chosen(maps.Keys(g.registry)), d.chosen(maps.Keys(g.unreadable)), d.chosen(maps.Keys(g.emptyKeys)))
+		inRegistry = slices.Concat(only.chosen(maps.Keys(g.registry)), only.chosen(maps.Keys(g.unreadable)), only.chosen(maps.Keys(g.emptyKeys)))
 	}
 	if d.From.Topic {
-		inTopic = d.chosen(maps.Keys(g.topic))
+		inTopic = only.chosen(maps.Keys(g.topic))
 	}
 	recorded := d.whole() && g.movedAt != 0
 	topicKnown := s.Topic != nil || s.Unborn
 	losesOffset := func(p registry.Partition) bool {
 		leftInRegistry := !d.From.Registry && g.registry[p].Offset > 0
 		leftInTopic := !d.From.Topic && g.topic[p].Offset > 0
-		return d.selects(p) && topicKnown && !leftInRegistry && !leftInTopic
+		return only.selects(p) && topicKnown && !leftInRegistry && !leftInTopic
 	}
 	marked := slices.ContainsFunc(g.lostLogs, func(k keys.Key[keys.LostLog]) bool { return losesOffset(k.Partition) })
 	if len(inRegistry)+len(inTopic) == 0 && !recorded && !marked {
@@ -80,12 +82,7 @@ func (s Stores) Delete(ctx context.Context, d Deletion) (*Deleted, error) {
 			return nil, fmt.Errorf("%w; any other offsets that were selected may be gone from the topic; stop the members that read that topic, and run it again", err)
 		}
 	}
-	out := &Deleted{Group: d.Group}
-	for _, sel := range d.Only {
-		if !slices.ContainsFunc(slices.Concat(inRegistry, inTopic), Deletion{Only: []Selection{sel}}.selects) {
-			out.Unmatched = append(out.Unmatched, sel.Topic)
-		}
-	}
+	out := &Deleted{Group: d.Group, Unmatched: unmatched(d.Only, slices.Concat(inRegistry, inTopic))}
 	if d.From.Registry {
 		n := 0
 		out.Registry = &n
@@ -214,21 +211,61 @@ func maySubscribe(registration registry.KV, topic string) bool {
 	return true
 }
 
-func (d Deletion) selects(p registry.Partition) bool {
-	return len(d.Only) == 0 || slices.ContainsFunc(d.Only, func(sel Selection) bool {
-		return sel.Topic == p.Topic && (len(sel.Numbers) == 0 || slices.Contains(sel.Numbers, p.Number))
-	})
+// A selector is a list of selections, in which a partition can be looked up. An empty one selects all.
+type selector map[registry.TopicPartition]bool
+
+// wholeTopic is the number under which a selector has a topic that is selected as a whole.
+const wholeTopic = -1
+
+func selectorOf(only []Selection) selector {
+	s := selector{}
+	for _, sel := range only {
+		for _, p := range sel.entries() {
+			s[p] = true
+		}
+	}
+	return s
 }
 
-func (d Deletion) chosen(all func(yield func(registry.Partition) bool)) []registry.Partition {
+// entries returns what a selection adds to a selector.
+func (sel Selection) entries() (list []registry.TopicPartition) {
+	if len(sel.Numbers) == 0 {
+		return []registry.TopicPartition{{Topic: sel.Topic, Number: wholeTopic}}
+	}
+	for _, n := range sel.Numbers {
+		list = append(list, registry.TopicPartition{Topic: sel.Topic, Number: n})
+	}
+	return list
+}
+
+func (s selector) selects(p registry.Partition) bool {
+	return len(s) == 0 || s[onTopic(p)] || s[registry.TopicPartition{Topic: p.Topic, Number: wholeTopic}]
+}
+
+func (s selector) chosen(all iter.Seq[registry.Partition]) []registry.Partition {
 	var list []registry.Partition
 	for p := range all {
-		if d.selects(p) {
+		if s.selects(p) {
 			list = append(list, p)
 		}
 	}
 	slices.SortFunc(list, registry.ComparePartitions)
 	return list
+}
+
+// unmatched returns the topic of each selection that has none of the partitions.
+func unmatched(only []Selection, partitions []registry.Partition) (topics []string) {
+	found := map[registry.TopicPartition]bool{}
+	for _, p := range partitions {
+		found[onTopic(p)] = true
+		found[registry.TopicPartition{Topic: p.Topic, Number: wholeTopic}] = true
+	}
+	for _, sel := range only {
+		if !slices.ContainsFunc(sel.entries(), func(p registry.TopicPartition) bool { return found[p] }) {
+			topics = append(topics, sel.Topic)
+		}
+	}
+	return topics
 }
 
 // deleteBatch is how many partitions one transaction is about, with three keys each.

@@ -465,9 +465,10 @@ func (e *execution) outOfDate(ctx context.Context, rows []*PlanRow, changed []re
 	if err != nil {
 		return err
 	}
+	isChanged := set(changed)
 	for _, r := range rows {
 		p := onTopic(r.place)
-		if !slices.Contains(changed, p) {
+		if !isChanged[p] {
 			continue
 		}
 		r.inTopic = offsets.None

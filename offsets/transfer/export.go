@@ -96,7 +96,7 @@ func (e *export) addGroups(ctx context.Context, names []string) error {
 			}
 		}
 		groups = append(groups, g)
-		mayUseTopic := !g.hasRegistryOffsets() || g.memberStores() == Which{Topic: true}
+		mayUseTopic := !g.hasRegistryOffsets || g.memberStores == Which{Topic: true}
 		unmigratedInTopic := g.migration == nil && mayUseTopic
 		if e.from.Topic || g.unregistered.HasPositions() || g.switched() || !g.current().Registry || unmigratedInTopic {
 			ask = append(ask, name)

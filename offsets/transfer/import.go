@@ -403,6 +403,9 @@ func (j *job) plan(ctx context.Context, bad *problems) error {
 	}
 	known := j.extents(ctx, lines)
 	for _, l := range lines {
+		if ctx.Err() != nil {
+			break
+		}
 		bad.add(l.Source, j.planLine(l, j.have[l.Group], known))
 	}
 	return ctx.Err()

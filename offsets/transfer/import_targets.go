@@ -78,10 +78,10 @@ func (t registryTarget) check(ctx context.Context, groups []string) error {
 	return cmp.Or(err, cmp.Or(refusals...))
 }
 
-func set(names []string) map[string]bool {
-	m := make(map[string]bool, len(names))
-	for _, name := range names {
-		m[name] = true
+func set[T comparable](list []T) map[T]bool {
+	m := make(map[T]bool, len(list))
+	for _, item := range list {
+		m[item] = true
 	}
 	return m
 }

@@ -524,10 +524,8 @@ func (g *groupOffsets) aim(row *PlanRow, r Reset, timed timedStarts) (to int64, 
 	if r.Store == (Which{}) && g.ownPosition(row.place) != nil {
 		at.doubt = "a ZooKeeper client has its own position: adopt it with --to-position first, or shift the group's offset with --store"
 	}
-	for _, mark := range g.lostLogs {
-		if mark.Partition == row.place && mark.Record.IsOf(g.topics[row.Topic].TopicID) && position.Value(at.Position) > mark.Record.End {
-			at.lostFrom = &mark.Record.End
-		}
+	if mark, marked := g.marks[row.place]; marked && mark.IsOf(g.topics[row.Topic].TopicID) && position.Value(at.Position) > mark.End {
+		at.lostFrom = &mark.End
 	}
 	if r.Time != nil {
 		start, found := timed.found[onTopic(row.place)]

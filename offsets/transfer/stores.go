@@ -138,6 +138,12 @@ type groupOffsets struct {
 	bad        []error
 	topicErr   error // why the offsets in the topic are unknown
 
+	// addKeys sums these up once, because a plan asks for them in each of its rows.
+	memberStores       Which                             // all of storages
+	hasRegistryOffsets bool                              // checkpoints do not count, because they do not tell which store the group uses
+	formerHomes        map[registry.TopicPartition]int32 // the highest home in registry of each partition that does not exist
+	marks              map[registry.Partition]keys.LostLog
+
 	unregistered keys.Unregistered
 	side         *cutover.Group // only tryTopic sets it
 	// Only load sets these.
@@ -148,7 +154,8 @@ type groupOffsets struct {
 func (s Stores) newGroupOffsets(group string) *groupOffsets {
 	return &groupOffsets{group: group, paths: s.Root.Group(group), registry: map[registry.Partition]offsets.Position{},
 		topic: map[registry.Partition]groupapi.Offset{}, unreadable: map[registry.Partition]int64{}, wanted: map[string]bool{}, owners: map[registry.Partition]Owner{},
-		storages: map[string]Which{}, leases: map[registry.Partition]registry.LeaseID{}, emptyKeys: map[registry.Partition]int64{}}
+		storages: map[string]Which{}, leases: map[registry.Partition]registry.LeaseID{}, emptyKeys: map[registry.Partition]int64{},
+		formerHomes: map[registry.TopicPartition]int32{}, marks: map[registry.Partition]keys.LostLog{}}
 }
 
 // load reads a group from both stores, in order to change its offsets.
@@ -240,8 +247,11 @@ func (g *groupOffsets) addKeys(keys *keys.Group) {
 		if k.Err != nil {
 			g.unreadable[k.Partition] = k.ModRevision
 		} else {
-			g.registry[k.Partition] = offsets.Position{Offset: k.Record, Revision: k.ModRevision}
+			g.addOffset(k.Partition, offsets.Position{Offset: k.Record, Revision: k.ModRevision})
 		}
+	}
+	for _, k := range keys.LostLogs {
+		g.marks[k.Partition] = k.Record
 	}
 	for _, k := range keys.Empty {
 		g.emptyKeys[k.Partition] = k.ModRevision
@@ -259,6 +269,7 @@ func (g *groupOffsets) addKeys(keys *keys.Group) {
 	for id, k := range keys.Storages {
 		if k.Err == nil {
 			g.storages[id] = whichOf(k.Record.Offsets)
+			g.memberStores = g.memberStores.and(g.storages[id])
 		}
 	}
 	for _, p := range keys.Problems {
@@ -267,6 +278,14 @@ func (g *groupOffsets) addKeys(keys *keys.Group) {
 		if p.Kind != registry.KindUnknown && (p.Kind != registry.KindReset || p.Misnamed) && !isZooKeeperForm(keys, p) {
 			g.bad = append(g.bad, p.Err)
 		}
+	}
+}
+
+func (g *groupOffsets) addOffset(p registry.Partition, at offsets.Position) {
+	g.registry[p] = at
+	g.hasRegistryOffsets = g.hasRegistryOffsets || !g.hasCheckpoints(p.Topic)
+	if _, exists := homeOf(g.topics, p.Topic, p.Number); !exists {
+		g.formerHomes[onTopic(p)] = max(g.formerHomes[onTopic(p)], p.Home)
 	}
 }
 
@@ -285,27 +304,20 @@ func (g *groupOffsets) named(p registry.TopicPartition) registry.Partition {
 	if home, ok := homeOf(g.topics, p.Topic, p.Number); ok {
 		return home
 	}
-	found := registry.Partition{Topic: p.Topic, Home: noHome, Number: p.Number}
-	for known := range g.registry {
-		if onTopic(known) == p {
-			found.Home = max(found.Home, known.Home)
-		}
+	home, known := g.formerHomes[p]
+	if !known {
+		home = noHome
 	}
-	return found
+	return registry.Partition{Topic: p.Topic, Home: home, Number: p.Number}
 }
 
 // homeOf finds a partition by its number.
 func homeOf(topics map[string]registry.TopicRecord, topic string, number int32) (registry.Partition, bool) {
-	rec, ok := topics[topic]
-	if !ok {
+	rec := topics[topic]
+	if _, exists := rec.Partitions[number]; !exists {
 		return registry.Partition{}, false
 	}
-	list := rec.List(topic)
-	i := slices.IndexFunc(list, func(p registry.Partition) bool { return p.Number == number })
-	if i < 0 {
-		return registry.Partition{}, false
-	}
-	return list[i], true
+	return rec.Partition(topic, number), true
 }
 
 // partitions are those that the group has an offset of, owns or subscribes to, and the
@@ -346,7 +358,7 @@ func (g *groupOffsets) uses() Which {
 	if g.classic {
 		return Which{Topic: true}
 	}
-	w := Which{Registry: g.hasRegistryOffsets(), Topic: len(g.topic) > 0}
+	w := Which{Registry: g.hasRegistryOffsets, Topic: len(g.topic) > 0}
 	if w == (Which{}) {
 		w.Registry = true
 	}
@@ -369,14 +381,7 @@ func whichOf(phase string) Which {
 func (w Which) and(o Which) Which { return Which{w.Registry || o.Registry, w.Topic || o.Topic} }
 
 // inUse are the stores that the group, or a member by its own settings, commits to.
-func (g *groupOffsets) inUse() Which { return g.uses().and(g.memberStores()) }
-
-func (g *groupOffsets) memberStores() (w Which) {
-	for _, s := range g.storages {
-		w = w.and(s)
-	}
-	return w
-}
+func (g *groupOffsets) inUse() Which { return g.uses().and(g.memberStores) }
 
 // current returns the stores that the group goes on from: that of its members, unless only the
 // other one has offsets, or else those that it uses.
