@@ -53,9 +53,12 @@ func (m *Migrator) read(ctx context.Context, group, to string, create bool) (Fac
 	for _, r := range first.Rows {
 		due[r.Partition] = max(r.InRegistry.Offset, r.InTopic.Offset)
 	}
-	suspects := first.findUncopied()
+	suspect := map[registry.Partition]bool{}
+	for _, p := range first.findUncopied() {
+		suspect[p] = true
+	}
 	for _, r := range f.Rows {
-		if slices.Contains(suspects, r.Partition) && r.behind(registry.StorageTopic) && r.InTopic.Offset < due[r.Partition] {
+		if suspect[r.Partition] && r.behind(registry.StorageTopic) && r.InTopic.Offset < due[r.Partition] {
 			f.uncopied = append(f.uncopied, r.Partition)
 		}
 		if min(r.InRegistry.Offset, r.InTopic.Offset) >= due[r.Partition] {
@@ -104,13 +107,17 @@ func (f Facts) rewindRefusals(force Force) []Refusal {
 // findUncopied returns the partitions whose owners may write to etcd themselves, and ignore phase dual.
 // offsets.Manual of earlier releases does, and so does offsets.Registry.
 func (f Facts) findUncopied() (list []registry.Partition) {
-	silent := f.silent()
+	silent := f.silent() // sorted, as the members are
 	if f.Phase() != registry.StorageDual || f.TopicErr != nil || len(silent) == 0 {
 		return nil
 	}
+	isSilent := func(id string) bool {
+		_, found := slices.BinarySearch(silent, id)
+		return found
+	}
 	suspect := map[registry.Partition]bool{}
 	for _, k := range f.keys.Owners {
-		_, _, suspect[k.Partition] = rebalance.ParseThread(k.Record, func(id string) bool { return slices.Contains(silent, id) })
+		_, _, suspect[k.Partition] = rebalance.ParseThread(k.Record, isSilent)
 	}
 	for _, r := range f.Rows {
 		if suspect[r.Partition] && r.InRegistry.Revision > f.RecordAt && r.behind(registry.StorageTopic) {

@@ -26,24 +26,27 @@ func foresee(f Facts, step Step, force Force, now time.Time) []Action {
 				f.classicAt, f.mixedAt = 0, 0
 			}
 			for i, m := range f.Members {
-				if slices.Contains(a.Waiting, m.ID) {
+				if _, waits := slices.BinarySearch(a.Waiting, m.ID); waits { // Waiting has the order of Members
 					obeyed := *m.Storage
 					obeyed.Offsets, obeyed.Revision = f.Phase(), f.RecordAt
 					f.Members[i].Storage = &obeyed
 				}
 			}
 		case Carry:
-			for _, w := range a.Writes {
-				f.take(w)
-			}
+			f.applyWrites(a.Writes)
 		}
 	}
 }
 
-// take applies a write to the facts.
-func (f *Facts) take(w Write) {
+// applyWrites makes the facts show the writes as done.
+func (f *Facts) applyWrites(writes []Write) {
+	byPartition := make(map[registry.Partition]Write, len(writes))
+	for _, w := range writes {
+		byPartition[w.Partition] = w
+	}
 	for i := range f.Rows {
-		if f.Rows[i].Partition != w.Partition {
+		w, written := byPartition[f.Rows[i].Partition]
+		if !written {
 			continue
 		}
 		v := &f.Rows[i].InRegistry

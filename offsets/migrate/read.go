@@ -3,6 +3,7 @@ package migrate
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -71,20 +72,17 @@ func (m *Migrator) readStores(ctx context.Context, group, to string, create bool
 // readMembers reads everything but the offsets, at one revision.
 func (m *Migrator) readMembers(ctx context.Context, f *Facts) error {
 	paths := m.Root.Group(f.Group)
-	var listed []registry.KV
-	for _, prefix := range []string{paths.IDs(), paths.Owners(), paths.Storages(), paths.Resets(), paths.Migration(), paths.Protocol(), paths.Mixed(), paths.Joinings()} {
-		kvs, revision, err := registry.List(ctx, m.Store, prefix, f.Revision)
-		if err != nil {
-			return err
-		}
-		listed, f.Revision = append(listed, kvs...), revision
-	}
-	brokers, _, err := registry.List(ctx, m.Store, m.Root.Brokers(), f.Revision)
+	// The brokers and the settings are no keys of the group, so they are kept apart.
+	const brokers, config, others = 0, 1, 2
+	found, revision, err := m.readAtOnce(ctx, prefixed(m.Root.Brokers()), registry.Get(m.Root.GroupConfig(f.Group)),
+		prefixed(paths.IDs()), prefixed(paths.Owners()), prefixed(paths.Storages()), prefixed(paths.Resets()), prefixed(paths.Joinings()),
+		registry.Get(paths.Migration()), registry.Get(paths.Protocol()), registry.Get(paths.Mixed()))
 	if err != nil {
 		return err
 	}
+	listed := slices.Concat(found[others:]...)
 	g := keys.Parse(m.Root, f.Group, listed)
-	f.keys, f.Brokers, f.Members = g, len(brokers), membersOf(g)
+	f.keys, f.Revision, f.Brokers, f.Members = g, revision, len(found[brokers]), membersOf(g)
 	if err := m.markZooKeeperMembers(ctx, f, g); err != nil {
 		return err
 	}
@@ -104,11 +102,10 @@ func (m *Migrator) readMembers(ctx context.Context, f *Facts) error {
 		}
 	}
 	f.handed = handedOf(g)
-	kv, err := m.get(ctx, m.Root.GroupConfig(f.Group), f.Revision)
-	if err != nil || kv == nil {
-		return err
+	if len(found[config]) == 0 {
+		return nil
 	}
-	rec, err := registry.ParseGroupConfig(*kv)
+	rec, err := registry.ParseGroupConfig(found[config][0])
 	if err != nil {
 		m.warn(err)
 		return nil
@@ -119,15 +116,11 @@ func (m *Migrator) readMembers(ctx context.Context, f *Facts) error {
 
 func (m *Migrator) readOffsets(ctx context.Context, f *Facts) error {
 	paths := m.Root.Group(f.Group)
-	kvs, revision, err := registry.List(ctx, m.Store, paths.Offsets(), 0)
+	found, _, err := m.readAtOnce(ctx, prefixed(paths.Offsets()), prefixed(paths.Epochs()))
 	if err != nil {
 		return err
 	}
-	epochs, _, err := registry.List(ctx, m.Store, paths.Epochs(), revision)
-	if err != nil {
-		return err
-	}
-	g := keys.Parse(m.Root, f.Group, slices.Concat(kvs, epochs))
+	g := keys.Parse(m.Root, f.Group, slices.Concat(found...))
 	f.withClients.Offsets, f.withClients.Epochs = g.Offsets, g.Epochs
 	for _, p := range g.Problems {
 		if p.Misnamed {
@@ -146,6 +139,44 @@ func (m *Migrator) readOffsets(ctx context.Context, f *Facts) error {
 		f.Rows = append(f.Rows, Row{Partition: k.Partition, InRegistry: Value{Offset: offsets.None, Revision: k.ModRevision}, InTopic: none()})
 	}
 	return nil
+}
+
+// readAtOnce does up to registry.MaxTxnOps reads in one request, and so at one revision. It returns the keys of each.
+func (m *Migrator) readAtOnce(ctx context.Context, reads ...registry.Op) (found [][]registry.KV, revision int64, _ error) {
+	res, err := m.Store.Txn(ctx, registry.Txn{Then: reads})
+	if err != nil {
+		return nil, 0, err
+	}
+	for _, item := range res.Items {
+		found = append(found, item.KVs)
+	}
+	return found, res.Revision, nil
+}
+
+// prefixed reads all keys that begin with prefix.
+func prefixed(prefix string) registry.Op {
+	return registry.Op{Kind: registry.OpGet, Key: prefix, Prefix: true}
+}
+
+// readTopicKeys returns the records of those of the topics that exist.
+func (m *Migrator) readTopicKeys(ctx context.Context, names []string) (map[string]registry.KV, error) {
+	records := map[string]registry.KV{}
+	for part := range slices.Chunk(names, registry.MaxNested) {
+		reads := make([]registry.Op, len(part))
+		for i, name := range part {
+			reads[i] = registry.Get(m.Root.Topic(name))
+		}
+		found, _, err := m.readAtOnce(ctx, reads...)
+		if err != nil {
+			return nil, err
+		}
+		for i, kvs := range found {
+			if len(kvs) > 0 {
+				records[part[i]] = kvs[0]
+			}
+		}
+	}
+	return records, nil
 }
 
 // get reads one key at a revision, and returns nil if it did not exist.
@@ -210,16 +241,17 @@ func (m *Migrator) addTopic(ctx context.Context, f *Facts, found map[registry.To
 	for p := range f.resets {
 		topics[p.Topic] = nil
 	}
+	records, err := m.readTopicKeys(ctx, slices.Sorted(maps.Keys(topics)))
+	if err != nil {
+		return err
+	}
 	for name := range topics {
-		kv, err := m.get(ctx, m.Root.Topic(name), 0)
-		if err != nil {
-			return err
-		}
-		if kv == nil {
+		kv, exists := records[name]
+		if !exists {
 			hidden[name] = f.hold != nil // the mirror deletes offsets with their topic, so these are imported
 			continue
 		}
-		_, rec, ok, err := m.Root.ParseTopic(*kv)
+		_, rec, ok, err := m.Root.ParseTopic(kv)
 		if err != nil || !ok {
 			return fmt.Errorf("topic %s: %w", name, err)
 		}

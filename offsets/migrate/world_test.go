@@ -500,6 +500,10 @@ func (s *toolStore) Range(ctx context.Context, r registry.RangeRequest) (res reg
 func (s *toolStore) Txn(ctx context.Context, t registry.Txn) (res registry.TxnResult, err error) {
 	w := s.w
 	killed := w.around(func() {
+		if onlyReads := !slices.ContainsFunc(t.Then, func(op registry.Op) bool { return op.Kind != registry.OpGet }); onlyReads {
+			res, err = s.Store.Txn(ctx, t)
+			return
+		}
 		before, revision := map[int32]int64{}, w.st.Revision()
 		for n := range int32(partitions) {
 			before[n] = w.inRegistry(n)
