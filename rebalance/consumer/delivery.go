@@ -378,6 +378,12 @@ func (t *table) remove(o *delivery) {
 	}
 }
 
+func (t *table) size() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.list)
+}
+
 func (t *table) all() []*delivery {
 	t.mu.Lock()
 	defer t.mu.Unlock()

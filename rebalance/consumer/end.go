@@ -11,8 +11,11 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// endPoll is how often WaitEnd looks, which keeps it off the path of each record.
-const endPoll = 20 * time.Millisecond
+// endPause is how long WaitEnd waits between two looks, which keeps it off the path of each record. A look
+// visits each partition, and more partitions also take longer to read. So a fixed pause would cost their square.
+func endPause(partitions int) time.Duration {
+	return max(20*time.Millisecond, time.Duration(partitions)*20*time.Microsecond)
+}
 
 // WaitEnd waits until the consumer owns its whole share of the partitions and has consumed
 // each one to the end of its log. It asks for each end once, so it also returns while
@@ -24,7 +27,7 @@ const endPoll = 20 * time.Millisecond
 // or if it is drained and no other member reads its topics. It returns [context.Canceled] if Run ends first.
 func (c *Consumer) WaitEnd(ctx context.Context) error {
 	ends := map[logVersion]int64{}
-	for pause.Sleep(ctx, endPoll) {
+	for partitions := 0; pause.Sleep(ctx, endPause(partitions)); {
 		d := c.driver.Load()
 		if d == nil {
 			continue
@@ -35,6 +38,7 @@ func (c *Consumer) WaitEnd(ctx context.Context) error {
 		if done, err := d.atEnd(ctx, ends); done {
 			return err
 		}
+		partitions = d.table.size()
 	}
 	return ctx.Err()
 }
@@ -100,6 +104,7 @@ func (c *Consumer) Positions() (list []Position, whole bool) {
 		return nil, false
 	}
 	deliveries := d.table.all()
+	list = slices.Grow(list, len(deliveries))
 	for _, o := range deliveries {
 		end := o.awaited.Load()
 		list = append(list, Position{o.Partition, o.next.Load(), end, end != offsets.None && o.reached(end)})

@@ -46,8 +46,12 @@ func (d *driver) startAtBroker(list []*delivery, reads *startReads) {
 	backoff := pause.Backoff{Min: minRetryPause, Max: maxRetryPause, Jitter: true}
 	for len(list) > 0 {
 		again := d.startOnce(list, reads)
+		unsettled := make(map[*delivery]bool, len(again))
+		for _, o := range again {
+			unsettled[o] = true
+		}
 		for _, o := range list {
-			if !slices.Contains(again, o) {
+			if !unsettled[o] {
 				close(o.settled)
 			}
 		}
