@@ -91,9 +91,9 @@ func (s *site) compareCrashes(ctx context.Context, cluster string) error {
 	if err := a.awaitReady(ctx); err != nil {
 		return err
 	}
-	cgroups, err := os.MkdirTemp(cgroupMount(), "muster-figures-")
+	cgroups, err := makeCgroups()
 	if err != nil {
-		return fmt.Errorf("make a control group of version 2, which needs root: %w", err)
+		return err
 	}
 	defer removeCgroups(cgroups)
 	crashes := listCrashes(a.socket, cgroups, memberLogin)
@@ -176,10 +176,8 @@ func listCrashes(socket, cgroups string, login []string) []crash {
 			}},
 		{name: "muster run with its control group killed", target: targetRunAgent,
 			command: func(t *takeovers, member string) (spec, error) {
-				// The kernel may kill what starts in a group that was killed before, so each member gets a new one.
-				dir := filepath.Join(cgroups, member)
-				_ = os.Remove(dir) // Mkdir reports a group that stays
-				return run(t, member, "sh", "-c", `echo $$ >"$0/cgroup.procs" && exec "$@"`, dir), os.Mkdir(dir, 0o755)
+				wrapper, err := renewCgroup(cgroups, member)
+				return run(t, member, wrapper...), err
 			},
 			kill: func(_ *takeovers, member string) error {
 				return os.WriteFile(filepath.Join(cgroups, member, "cgroup.kill"), []byte("1"), 0)
@@ -201,6 +199,23 @@ func (t *takeovers) crash(ctx context.Context, c crash, victim string) (time.Dur
 	delete(t.running, victim)
 	err := t.settle(ctx, slices.DeleteFunc(slices.Clone(members), func(name string) bool { return name == victim }))
 	return t.owners.moments().lastPut.Sub(at), errors.Join(err, sleep(ctx, calm)) // the next group must not meet this one's new children
+}
+
+// makeCgroups makes the parent of the control groups of one group's members.
+func makeCgroups() (string, error) {
+	dir, err := os.MkdirTemp(cgroupMount(), "muster-figures-")
+	if err != nil {
+		return "", fmt.Errorf("make a control group of version 2, which needs root: %w", err)
+	}
+	return dir, nil
+}
+
+// renewCgroup returns the words that start a command in a new control group. The kernel may kill what
+// starts in a group that was killed before.
+func renewCgroup(cgroups, member string) (wrapper []string, _ error) {
+	dir := filepath.Join(cgroups, member)
+	_ = os.Remove(dir) // Mkdir reports a group that stays
+	return []string{"sh", "-c", `echo $$ >"$0/cgroup.procs" && exec "$@"`, dir}, os.Mkdir(dir, 0o755)
 }
 
 func cgroupMount() string {

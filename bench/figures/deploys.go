@@ -24,7 +24,7 @@ const (
 var rollOrders = map[bool]string{false: "stop, then start", true: "start, then stop"}
 
 func (b *bench) measureDeploys(ctx context.Context) error {
-	worker, err := b.goBuild(ctx, ".", "./internal/testkit/shardworker")
+	worker, err := b.buildAgainst(ctx, "", shardworkerPackage)
 	if err != nil {
 		return err
 	}

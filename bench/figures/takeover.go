@@ -37,6 +37,7 @@ var members = []string{"a", "b", "c"}
 
 var takeoverParts = []part{
 	{"events", (*bench).measureEvents},
+	{"worker", (*bench).compareWorkers},
 	{"peers", (*bench).comparePeers},
 }
 

@@ -1,4 +1,4 @@
-// Command shardworker is a Go worker for the benchmarks. Its work on one partition always fails. With
+// Command shardworker is a Go worker for the benchmarks. Its work on one partition always fails, unless it has -healthy. With
 // -lookup it joins no group, and prints what a lookup of an owner costs.
 package main
 
@@ -26,6 +26,7 @@ func main() {
 func run() error {
 	endpoint, group, topic := flag.String("etcd", "", "URL of etcd"), flag.String("group", "", "the group"), flag.String("topic", "", "the topic")
 	id, lookup := flag.String("id", "", "the member's id"), flag.Bool("lookup", false, "print the nanoseconds and the allocations of a lookup")
+	healthy, watched := flag.Bool("healthy", false, "no partition fails"), flag.Bool("watched", false, "set Config.Watched")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
@@ -42,9 +43,10 @@ func run() error {
 		defer owners.Close()
 		return timeLookups(owners)
 	}
-	cfg := membership.Config{Store: store, Group: *group, ID: *id, Retry: true, Subscription: membership.Subscription{Topics: map[string]int32{*topic: 1}}}
+	cfg := membership.Config{Store: store, Group: *group, ID: *id, Retry: true, Watched: *watched,
+		Subscription: membership.Subscription{Topics: map[string]int32{*topic: 1}}}
 	return membership.Run(ctx, cfg, func(ctx context.Context, o *membership.Ownership) error {
-		if o.Partition.Number == 0 {
+		if o.Partition.Number == 0 && !*healthy {
 			return errors.New("this partition always fails")
 		}
 		<-ctx.Done()
