@@ -18,9 +18,10 @@
 //     for each partition that the member owns.
 //  5. To leave the group, cancel Run's context. Close the Store after Run has returned.
 //
-// Most programs should set [Config.Watched]. A daemon or an agent on the same host then
-// ends the session as soon as the process dies; without it the other members wait for the
-// session timeout. Warnings, such as that of a misspelled topic, go to slog.Default() unless [Config.Logger] is set.
+// Give the process a container or a systemd unit of its own. A daemon or an agent on the same host
+// then ends the session as soon as the process and its descendants have ended. A process that shares
+// its control group, as with a shell, needs [Config.Watched] for that; otherwise the other members wait
+// for the session timeout. Warnings, such as that of a misspelled topic, go to slog.Default() unless [Config.Logger] is set.
 //
 // With [Config.Retry], an error in one partition does not end the member. With
 // [Config.RestartWindow], a restart moves no partition. Callers find a partition's owner with
@@ -36,7 +37,8 @@
 // loses its partitions, and may notice that too late. Where fencing is impossible, check
 // [Ownership.Alive] just before each action that must not happen twice.
 //
-// Leave Watched unset if the work can outlive the process, as a child process can.
+// Leave Watched unset if the work can outlive the process, as a child process can. Keep such children
+// in the control group that the process has when it calls Run, because nobody waits for a process elsewhere.
 //
 // Give each member its own [Config.ID], or leave it empty for a random one.
 //

@@ -25,7 +25,6 @@ func Example() {
 		Group:          "crawl",
 		Subscription:   membership.Subscription{Topics: map[string]int32{"shards": 1}},
 		SessionTimeout: time.Minute,
-		Watched:        true, // others take over as soon as this process dies
 	}
 	err := membership.Run(ctx, cfg, func(ctx context.Context, o *membership.Ownership) error {
 		fmt.Println("crawling shard", o.Partition.Number)

@@ -11,38 +11,51 @@ import (
 )
 
 // notices holds the connections through which a daemon or an agent on this host notices the death of the
-// process. The members of a View share one, except those whose work runs in descendants.
+// process. The members of a View share one, unless they differ in which descendants count.
 type notices struct {
 	mu        sync.Mutex
-	clusterID string                                  // empty until it has been read
-	clients   map[*deathwatch.Tree]*deathwatch.Client // nil is the key of the process alone
+	clusterID string                                 // empty until it has been read
+	clients   map[deathwatch.Tree]*deathwatch.Client // the zero Tree is the key of the process alone
 }
 
-// watcher returns the member's client, and creates it on first use. It returns nil if the member
-// is not to be watched, or if the registry has no cluster id, and so no daemon.
-func (v *View) watcher(ctx context.Context, m *Membership) *deathwatch.Client {
-	id := v.clusterID(ctx, m)
-	if id == "" || !m.cfg.Watched {
+// findTree returns the processes whose end proves that the member's work has ended, or nil if the
+// member's own process is enough. Only Config.Watched promises that, because any work may start a child.
+func (m *Membership) findTree() *deathwatch.Tree {
+	if w, ok := m.work.(ParentWork); ok && w.Tree() != nil {
+		return w.Tree()
+	}
+	if m.cfg.Watched {
 		return nil
 	}
-	var tree *deathwatch.Tree
-	if w, ok := m.work.(ParentWork); ok {
-		tree = w.Tree()
+	return deathwatch.FindTree()
+}
+
+// watcher returns the member's client, and creates it on first use. It returns nil if nobody could see
+// the end of the member's work, or if the registry has no cluster id, and so no daemon.
+func (v *View) watcher(ctx context.Context, m *Membership) *deathwatch.Client {
+	id := v.clusterID(ctx, m)
+	if id == "" {
+		return nil
 	}
+	tree := m.findTree()
 	if tree != nil && !tree.Provable() {
 		m.log.Info("no daemon or agent can watch this process: it is not the first of a pid namespace, and finds no control group of cgroup version 2")
 		return nil
+	}
+	var key deathwatch.Tree
+	if tree != nil {
+		key = *tree
 	}
 	n := &v.notices
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.clients == nil {
-		n.clients = map[*deathwatch.Tree]*deathwatch.Client{}
+		n.clients = map[deathwatch.Tree]*deathwatch.Client{}
 	}
-	if n.clients[tree] == nil {
-		n.clients[tree] = deathwatch.Ask(deathwatch.ClientOptions{ClusterID: id, Tree: tree, Logger: m.log})
+	if n.clients[key] == nil {
+		n.clients[key] = deathwatch.Ask(deathwatch.ClientOptions{ClusterID: id, Tree: tree, Logger: m.log})
 	}
-	return n.clients[tree]
+	return n.clients[key]
 }
 
 // clusterID returns the registry's id, or "" if it has none. A member that no daemon watches reads it too,

@@ -14,7 +14,7 @@ import (
 
 // Config configures a [Runner].
 type Config struct {
-	// Membership configures the member. The Runner overrides its LeaveTimeout and Watched. With
+	// Membership configures the member. The Runner overrides its LeaveTimeout, and ignores Watched. With
 	// Checkpoints, a child finds its checkpoint in MUSTER_OFFSET, and writes new ones as lines to descriptor 3.
 	// A Stdout that is a regular file is then synced before they are stored. If Stdout loses its reader, no more are stored, and Run fails.
 	Membership membership.Config
@@ -81,7 +81,6 @@ func (c *Config) complete() error {
 		c.limits = usualLimits()
 	}
 	c.Membership.LeaveTimeout = 0 // see work.StopLimit
-	c.Membership.Watched = true   // together with the children; see work.Tree
 	return nil
 }
 

@@ -39,6 +39,10 @@ func TestMain(m *testing.M) {
 		app.Main()
 		return
 	}
+	if config := os.Getenv(asWorker); config != "" {
+		fmt.Fprintln(os.Stderr, runGoWorker(config))
+		os.Exit(1)
+	}
 	if slices.Contains(os.Args, "-test.fuzzworker") { // it needs no daemon, and has only a second to answer
 		m.Run()
 		return

@@ -24,7 +24,7 @@ type ClientOptions struct {
 	// an abstract one can be made by anybody on the host, a file where only the daemon
 	// may write cannot. Empty means the value of PathVariable.
 	Path string
-	// Tree, if not nil, says that the work runs in descendants of this process. It must be Provable.
+	// Tree, if not nil, says that the work may run in descendants of this process. It must be Provable.
 	Tree *Tree
 	// Listener, which may be nil, is told when a session comes to be watched, and when it
 	// is not watched any more. It is called on the client's goroutine and must be quick.
@@ -167,7 +167,7 @@ func (c *Client) run(ctx context.Context) {
 	backoff := pause.Backoff{Min: minAskPause, Max: maxAskPause}
 	for ctx.Err() == nil {
 		if c.hasMoved() {
-			c.log.Warn("this process has been moved to another control group, so only its watchdog and its lease notice its death")
+			c.log.Warn("this process has been moved to another control group, so no daemon or agent watches it any more")
 			return
 		}
 		var retry <-chan time.Time

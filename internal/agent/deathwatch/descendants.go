@@ -5,12 +5,17 @@ import (
 	"errors"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/registry"
 )
 
-// recheckPause is how often the control group of a dead process is read. The kernel delays a
-// notification that follows another, and drops it if the group is removed meanwhile.
-const recheckPause = 10 * time.Millisecond
+// The control group of a dead process is read after a pause that doubles between these bounds. The kernel
+// delays a notification that follows another, and drops it if the group is removed meanwhile. The pause
+// grows because a shared group never empties, and a host may have hundreds of such members.
+const (
+	minRecheckPause = 10 * time.Millisecond
+	maxRecheckPause = 500 * time.Millisecond
+)
 
 var (
 	errNoCgroup = errors.New("no populated control group of cgroup version 2 was passed")
@@ -75,8 +80,7 @@ func (w *watch) awaitDescendants(ctx context.Context) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, registry.MaxTTL)
 	defer cancel()
-	recheck := time.NewTicker(recheckPause)
-	defer recheck.Stop()
+	backoff := pause.Backoff{Min: minRecheckPause, Max: maxRecheckPause}
 	for {
 		select {
 		case <-g.emptied:
@@ -85,7 +89,7 @@ func (w *watch) awaitDescendants(ctx context.Context) bool {
 			return false
 		case <-ctx.Done():
 			return false
-		case <-recheck.C:
+		case <-time.After(backoff.Next()):
 			g.recheck()
 		}
 	}

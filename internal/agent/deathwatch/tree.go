@@ -10,6 +10,7 @@ import (
 
 // A Tree is what lets a watcher see that a process and all its descendants have ended. The kernel
 // ends a pid namespace with its first process. For any other process, its control group must be empty.
+// Equal Trees stand for the same processes.
 type Tree struct {
 	first  bool
 	cgroup string // the path in /proc/self/cgroup
@@ -25,10 +26,13 @@ func FindTree() *Tree {
 	t := &Tree{cgroup: ownCgroup()}
 	mounts, _ := os.ReadFile("/proc/self/mountinfo") // without it there is no proof
 	for _, dir := range cgroupDirs(string(mounts), t.cgroup) {
+		events := filepath.Join(dir, "cgroup.events")
+		if _, err := os.ReadFile(events); err != nil {
+			continue // the root group has no such file
+		}
 		// A mount from another cgroup namespace may have another group at that path.
 		pids, _ := os.ReadFile(filepath.Join(dir, "cgroup.procs"))
-		events := filepath.Join(dir, "cgroup.events") // the root group has none
-		if _, err := os.ReadFile(events); err == nil && slices.Contains(strings.Fields(string(pids)), strconv.Itoa(os.Getpid())) {
+		if slices.Contains(strings.Fields(string(pids)), strconv.Itoa(os.Getpid())) {
 			t.events = events
 			break
 		}
