@@ -85,6 +85,14 @@ func TestEachCommandTakesEachNameOfAPartition(t *testing.T) {
 		if out := f.want(0, "consume -e "+strings.Replace(name, "3", "2", 1)); strings.Contains(out, "x") {
 			t.Errorf("partition 2 has no record: %s", out)
 		}
+		// The arguments add up, and only --partition narrows a topic.
+		empty := strings.Replace(name, "3", "2", 1)
+		f.want(0, "consume -e -f %p, orders "+empty, "3,3,3,3,3,")
+		f.want(0, "consume -e -f %p, orders other "+empty+" --partition other:0", "3,3,3,3,3,")
+		f.want(0, "consume -e -f %p, orders --partition 1 "+name, "3,3,3,3,3,")
+		if out := f.want(0, "consume -e -f %p, orders --partition 1 "+empty); strings.Contains(out, "3,") {
+			t.Errorf("--partition does not narrow the topic: %s", out)
+		}
 	}
 	for _, command := range []string{"groups history g", "groups describe g"} {
 		f.want(1, command+" --topic other", "topic other is not in the group: group g has orders:0-3")

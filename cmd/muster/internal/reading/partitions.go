@@ -3,7 +3,6 @@ package reading
 import (
 	"cmp"
 	"context"
-	"maps"
 	"slices"
 	"strings"
 
@@ -14,69 +13,95 @@ import (
 	"github.com/muster-io/muster/rebalance/consumer"
 )
 
-// NamedTopics returns the topics of the arguments and of --topic. It passes one such as orders:3 on to --partition.
+// NamedTopics returns the topics of the arguments and of --topic, also of one such as orders:3.
 // Without any, it takes those of --partition.
-func NamedTopics(c *cli.Command) (topics []string, _ error) {
-	given := slices.Concat(c.StringSlice("topic"), c.Args().Slice())
-	fromFlag := len(given) == 0
-	if fromFlag {
-		given = c.StringSlice("partition")
+func NamedTopics(c *cli.Command) ([]string, error) {
+	given := topicArguments(c)
+	topics, names, err := splitNames(given)
+	if len(given) == 0 {
+		_, names, err = splitNames(c.StringSlice("partition"))
 	}
+	for _, n := range names {
+		topics = append(topics, n.Topic())
+	}
+	return topics, err
+}
+
+func topicArguments(c *cli.Command) []string {
+	return slices.Concat(c.StringSlice("topic"), c.Args().Slice())
+}
+
+// splitNames separates the plain names from those such as orders:3.
+func splitNames(given []string) (plain []string, partitions []cmdline.PartitionName, _ error) {
 	for _, text := range given {
 		if !strings.ContainsAny(text, ":/") {
-			if !fromFlag {
-				topics = append(topics, text)
-			}
+			plain = append(plain, text)
 			continue
 		}
 		names, err := cmdline.ParsePartitions("topic", text)
-		if err == nil && !fromFlag {
-			err = c.Set("partition", text)
-		}
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
-		for _, n := range names {
-			topics = append(topics, n.Topic())
-		}
+		partitions = append(partitions, names...)
 	}
-	return topics, nil
+	return plain, partitions, nil
 }
 
 // Resolve finds out what the names of partitions mean, for a reader without a group. It replaces a topic such as
-// orders-3 that does not exist by that partition. place may be nil, and so may the result.
-func (place *Place) Resolve(ctx context.Context, cl *connect.Client, cfg *consumer.Config) (*Place, error) {
-	var chosen []cmdline.Partitions
-	for _, topic := range slices.Sorted(maps.Keys(cfg.Topics)) {
+// orders-3 that does not exist by that partition. The arguments add up, and only --partition narrows a topic that
+// is named as a whole. place may be nil, and so may the result.
+func (place *Place) Resolve(ctx context.Context, c *cli.Command, cl *connect.Client, cfg *consumer.Config) (*Place, error) {
+	plain, names, err := splitNames(topicArguments(c))
+	if err != nil {
+		return nil, err
+	}
+	chosen, err := cmdline.ResolveAll(names, cl.Topics(ctx, nil))
+	if err != nil {
+		return nil, err
+	}
+	var whole []cmdline.Partitions
+	for _, topic := range slices.Compact(slices.Sorted(slices.Values(plain))) {
 		p, err := cmdline.ResolveTopic(topic, cl.Topics(ctx, nil))
 		if err != nil {
 			return nil, err
 		}
-		if p.Topic != topic {
-			cfg.Topics[p.Topic] = cfg.Topics[topic]
-			delete(cfg.Topics, topic)
-			chosen, place = append(chosen, p), cmp.Or(place, &Place{})
+		if p.Topic == topic {
+			whole = append(whole, p)
+			continue
 		}
+		cfg.Topics[p.Topic] = cfg.Topics[topic]
+		delete(cfg.Topics, topic)
+		chosen, place = append(chosen, p), cmp.Or(place, &Place{})
 	}
 	if place == nil {
 		return nil, nil
 	}
+	narrowing, err := place.resolveFlag(ctx, cl, cfg.Topics)
+	if err != nil {
+		return nil, err
+	}
+	narrowed := cmdline.ByTopic(narrowing)
+	whole = slices.DeleteFunc(whole, func(p cmdline.Partitions) bool { return narrowed[p.Topic] != nil })
+	place.partitions = cmdline.ByTopic(slices.Concat(chosen, narrowing, whole))
+	return place, nil
+}
+
+// resolveFlag returns the partitions that --partition names in the topics.
+func (place *Place) resolveFlag(ctx context.Context, cl *connect.Client, topics map[string]int32) (chosen []cmdline.Partitions, _ error) {
 	for _, n := range place.names {
-		var found []cmdline.Partitions
-		for topic := range cfg.Topics { // a bare number counts for each
+		before := len(chosen)
+		for topic := range topics { // a bare number counts for each
 			p, err := n.Resolve(cl.Topics(ctx, []string{topic}))
 			if err != nil {
 				return nil, err
 			}
 			if p.Topic == topic && len(p.Numbers) > 0 {
-				found = append(found, p)
+				chosen = append(chosen, p)
 			}
 		}
-		if len(found) == 0 {
+		if len(chosen) == before {
 			return nil, cmdline.WrongUse("--partition %s: want the number of a partition, from 0, or a partition of one of the topics", n)
 		}
-		chosen = append(chosen, found...)
 	}
-	place.partitions = cmdline.ByTopic(chosen)
-	return place, nil
+	return chosen, nil
 }

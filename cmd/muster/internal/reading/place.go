@@ -35,8 +35,8 @@ const boundsPause = 250 * time.Millisecond
 
 // Place is where consume without a group reads. A nil one means everywhere.
 type Place struct {
-	names      []cmdline.PartitionName
-	partitions map[string][]int32 // what the names mean; a topic without an entry is read whole
+	names      []cmdline.PartitionName // of --partition
+	partitions map[string][]int32      // what those and the arguments mean; a topic without numbers is read whole
 	// At most one of these is set.
 	offset, tail *int64
 	period       *Period // it has no start if one of those is set
@@ -124,7 +124,11 @@ func ParsePlace(c *cli.Command, cfg consumer.Config) (*Place, error) {
 		counted = append(counted, option{name: "--tail"})
 	}
 	needNames := slices.Clone(counted)
-	if c.IsSet("partition") {
+	_, inArguments, err := splitNames(topicArguments(c))
+	if err != nil {
+		return nil, err
+	}
+	if c.IsSet("partition") || len(inArguments) > 0 {
 		needNames = append(needNames, option{name: "--partition"})
 	}
 	starts := slices.Concat(counted, sinces)

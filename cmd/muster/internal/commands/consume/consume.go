@@ -122,7 +122,7 @@ func consume(ctx context.Context, c *cli.Command) error {
 	patience := connect.Patience{Unlimited: c.IsSet("group") && !watchesReading(c), Waiting: pages.NoteWait}
 	return waits.With(ctx, c, patience, topics, "Read", func(ctx context.Context, cl *connect.Client, w *waits.Watch) (err error) {
 		if !c.IsSet("group") {
-			if place, err = place.Resolve(ctx, cl, &cfg); err != nil {
+			if place, err = place.Resolve(ctx, c, cl, &cfg); err != nil {
 				return err
 			}
 		}
