@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -162,10 +163,11 @@ func (b *bench) printJSON(w io.Writer, env environment) error {
 	enc := json.NewEncoder(w)
 	enc.SetIndent("", "  ")
 	return enc.Encode(struct {
-		Environment environment   `json:"environment"`
-		Figures     []*figure     `json:"figures"`
-		Comparisons []*comparison `json:"comparisons"`
-	}{env, b.figures, b.comparisons})
+		Environment environment    `json:"environment"`
+		Figures     []*figure      `json:"figures"`
+		Comparisons []*comparison  `json:"comparisons"`
+		Growth      []*growthTable `json:"growth"`
+	}{env, b.figures, b.comparisons, b.growthTables})
 }
 
 func (b *bench) printTable(w io.Writer, env environment) error {
@@ -189,7 +191,7 @@ func (b *bench) printTable(w io.Writer, env environment) error {
 	if err := t.Flush(); err != nil {
 		return err
 	}
-	return printComparisons(w, b.comparisons)
+	return errors.Join(printComparisons(w, b.comparisons), printGrowth(w, b.growthTables))
 }
 
 // number keeps three decimals of what is small and none of what is large.

@@ -45,17 +45,19 @@ type options struct {
 
 	baselineSource string
 	fleets         fleetOptions
+	growth         growthOptions
 }
 
 // bench is one run of this program.
 type bench struct {
 	options
-	dir         string // temporary; everything that is written is below
-	binary      string
-	figures     []*figure
-	comparisons []*comparison
-	front       *front // in the section behind
-	yield       func() // if set, gives another build its turn
+	dir          string // temporary; everything that is written is below
+	binary       string
+	figures      []*figure
+	comparisons  []*comparison
+	growthTables []*growthTable
+	front        *front // in the section behind
+	yield        func() // if set, gives another build its turn
 }
 
 // part is a section, or a part of one, that a flag can select.
@@ -88,6 +90,7 @@ var sections = []part{
 	{"cutover", (*bench).measureCutover},
 	{"scale", (*bench).measureScale},
 	{"lag", (*bench).measureLag},
+	{"growth", (*bench).measureGrowth},
 }
 
 func main() {
@@ -106,15 +109,15 @@ func parseFlags() (o options, err error) {
 	for _, s := range sections {
 		names = append(names, s.name)
 	}
-	for _, p := range slices.Concat(takeoverParts, agentParts, dualParts, groupParts, zooKeeperParts, behindParts, cutoverParts, scaleParts, lagParts) {
+	for _, p := range slices.Concat(takeoverParts, agentParts, dualParts, groupParts, zooKeeperParts, behindParts, cutoverParts, scaleParts, lagParts, growthParts) {
 		parts = append(parts, p.name)
 	}
 	flag.StringVar(&o.binary, "binary", "", "measure this `FILE` in place of one built from the repository")
-	flag.StringVar(&o.baseline, "baseline", "", "compare with the muster program in this `FILE`, in the sections takeover, commits, produce, baseline, zookeeper, cutover, scale and lag")
+	flag.StringVar(&o.baseline, "baseline", "", "compare with the muster program in this `FILE`, in the sections takeover, commits, produce, baseline, zookeeper, cutover, scale, lag and growth")
 	flag.StringVar(&o.baselineSource, "baseline-source", "", "the source of -baseline is in this `DIR`; the sections backlog, turns and scale build its members")
 	flag.StringVar(&o.only, "only", "", "`LIST` of sections, comma-separated, out of "+strings.Join(names, ", "))
 	flag.BoolVar(&o.json, "json", false, "print JSON in place of a table")
-	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, groups, compact, zookeeper, produce, consumer, exec, pipe, checkpoints, baseline, behind and cutover")
+	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, groups, compact, zookeeper, produce, consumer, exec, pipe, checkpoints, baseline, behind and cutover, and of the part wide")
 	flag.IntVar(&o.stops, "stops", 12, "consumers ended by SIGTERM, with each strategy; also the crashes of each kind in section agents, and the noticed ones of the part peers")
 	flag.IntVar(&o.kills, "kills", 6, "consumers ended by SIGKILL, with each strategy, with a daemon that notices and without; also those of Kafka 0.8.2.2 and of franz-go")
 	flag.IntVar(&o.groups, "groups", 100_000, "groups of one member in section groups, 100 on each connection")
@@ -129,10 +132,11 @@ func parseFlags() (o options, err error) {
 	flag.Float64Var(&o.seconds, "seconds", 1, "how long each run of produce, baseline and behind is counted")
 	flag.DurationVar(&o.synced, "synced", 30*time.Second, "in place of -seconds, for the runs of produce in which Muster syncs, and for the disk alone")
 	flag.StringVar(&o.transfers, "transfers", "", "in commits, produce and behind, measure only the rows whose names match this `REGEXP`, such as '1 KB, 100 partitions' or '1 connection, at (muster|Kafka 4.4)'")
-	flag.StringVar(&o.parts, "parts", "", "`LIST` of parts of the sections takeover, agents, dual, groups, zookeeper, behind, cutover, scale and lag, comma-separated, out of "+strings.Join(parts, ", "))
+	flag.StringVar(&o.parts, "parts", "", "`LIST` of parts of the sections takeover, agents, dual, groups, zookeeper, behind, cutover, scale, lag and growth, comma-separated, out of "+strings.Join(parts, ", "))
 	flag.DurationVar(&o.limit, "limit", 3*time.Hour, "give up after this time")
 	flag.BoolVar(&o.keep, "keep", false, "keep the temporary directory, with the logs of all processes")
 	o.fleets.defineFlags()
+	o.growth.defineFlags()
 	flag.Parse()
 	if flag.NArg() > 0 {
 		return o, fmt.Errorf("unexpected argument %q", flag.Arg(0))

@@ -53,7 +53,7 @@ func main() {
 	kind := flag.String("kind", "worker", "worker, consumer, or floor for a bare client of etcd that is alone in its group")
 	flag.StringVar(&c.etcd, "etcd", "", "`URLS` of etcd, comma-separated")
 	flag.StringVar(&c.profile, "profile", "", "log in with the certificates in this `FILE`")
-	flag.StringVar(&c.topic, "topic", "t", "the topic of all members")
+	flag.StringVar(&c.topic, "topic", "t", "the topics of all members, comma-separated; floor takes only one")
 	flag.StringVar(&c.prefix, "prefix", "g", "how the names of the groups begin")
 	flag.IntVar(&c.groups, "groups", 1, "how many groups")
 	flag.IntVar(&c.members, "members", 1, "how many members each group has")
@@ -100,6 +100,15 @@ func (c *crowd) start(ctx context.Context, run life) {
 
 func (c *crowd) endpoints() []string { return strings.Split(c.etcd, ",") }
 
+// topics returns the subscription of a member.
+func (c *crowd) topics() map[string]int32 {
+	streams := map[string]int32{}
+	for topic := range strings.SplitSeq(c.topic, ",") {
+		streams[topic] = 1
+	}
+	return streams
+}
+
 // connect returns the group's connection, or a new one. It tries until it succeeds, as a supervisor
 // would by starting the process again.
 func (c *crowd) connect(ctx context.Context, g group) registry.Store {
@@ -121,7 +130,7 @@ func (c *crowd) runConsumer(ctx context.Context, g group, t *tally) error {
 		Store:          c.connect(ctx, g),
 		View:           g.view,
 		Group:          g.name,
-		Topics:         map[string]int32{c.topic: 1},
+		Topics:         c.topics(),
 		SessionTimeout: c.session,
 		Logger:         c.log,
 		Listener: consumer.Listener{
@@ -142,7 +151,7 @@ func (c *crowd) runWorker(ctx context.Context, g group, t *tally) error {
 		Store:          c.connect(ctx, g),
 		View:           g.view,
 		Group:          g.name,
-		Subscription:   membership.Subscription{Topics: map[string]int32{c.topic: 1}},
+		Subscription:   membership.Subscription{Topics: c.topics()},
 		SessionTimeout: c.session,
 		Logger:         c.log,
 		Listener:       membership.Listener{Registered: t.register},
