@@ -164,8 +164,13 @@ func (c *Cluster) dialVerified(ctx context.Context, network, address string) (ne
 		_, err = c.metadataOf(ctx, address, []string{})
 	}
 	if err != nil {
+		failure := &net.OpError{Op: "dial", Net: network}
+		if probe, ok := errors.AsType[*net.OpError](err); ok && probe.Op == "dial" { // the text would say that twice
+			failure.Addr, err = probe.Addr, probe.Err
+		}
 		// The probe's ErrNotSent says nothing about an earlier attempt of the caller's request.
-		return nil, &net.OpError{Op: "dial", Net: network, Err: errors.New(err.Error())}
+		failure.Err = errors.New(err.Error())
+		return nil, failure
 	}
 	return c.opts.Dialer.DialContext(ctx, network, address)
 }
