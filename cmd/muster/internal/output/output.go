@@ -2,8 +2,6 @@
 package output
 
 import (
-	"bytes"
-	"encoding/json"
 	"fmt"
 	"io"
 	"log/slog"
@@ -46,31 +44,14 @@ func Show(c *cli.Command, facts any, table func(w io.Writer)) error {
 // PrintData prints facts as JSON or YAML. In a stream, each value is one line of JSON or
 // one YAML document.
 func PrintData(c *cli.Command, facts any, stream bool) error {
-	var b bytes.Buffer
-	enc := json.NewEncoder(&b)
-	enc.SetEscapeHTML(false)
-	if !stream {
-		enc.SetIndent("", "  ")
-	}
-	err := enc.Encode(facts)
-	if err != nil {
-		return err
-	}
-	data := b.Bytes()
-	text := safetext.EscapeJSON(string(data))
+	p := &dataPrinter{c: c, stream: stream}
+	printFacts := p.printJSON
 	if c.String("output") == YAML {
-		if text, err = jsonToYAML(data); err != nil {
-			return err
-		}
-		if stream {
-			text = "---\n" + text
-		}
+		printFacts = p.printYAML
 	}
-	if _, err = io.WriteString(c.Writer, text); stream {
-		return err // A stream would repeat the note, and pay for it with each value.
-	}
-	if note := flagsNote(c, text); note != "" {
-		Notice(c, "(%s)", note)
+	err := printFacts(facts)
+	if p.note != "" {
+		Notice(c, "(%s)", p.note)
 	}
 	return err
 }
