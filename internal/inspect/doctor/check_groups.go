@@ -103,18 +103,16 @@ func (c *checker) checkPlacement(name string, g *keys.Group, l *groups.Layout) {
 	}
 }
 
-// missingTopic notes a topic that members wait for. That may be intended, unless a
-// member has nothing else to do.
+// missingTopic notes a topic that members wait for.
 func (c *checker) missingTopic(kv registry.KV, m keys.Missing) {
 	if c.probes.kafka.topics[m.Topic].Hidden() {
 		return // checkBehind names the right
 	}
-	var f *Finding
+	code := CodeTopicAwaited
 	if m.Idle {
-		f = c.suspect(CodeMemberWithoutTopic, kv, m.Text)
-	} else {
-		f = c.find(CodeTopicAwaited, kv, m.Text)
+		code = CodeMemberWithoutTopic
 	}
+	f := c.suspect(code, kv, m.Text)
 	f.Member = &m.Member
 	if m.Topic != "" {
 		f.Topic = &m.Topic
