@@ -31,7 +31,7 @@ func (d *Daemon) observe() {
 			return
 		}
 	}
-	o := groups.ObserverOptions{Store: d.store, Root: d.cfg.Root, Logger: d.log, RecordDeaths: true,
+	o := groups.ObserverOptions{Store: d.store, Root: d.cfg.Root, Logger: d.log, RecordDeaths: true, Failures: d.failures,
 		AllOrNothing: d.cfg.HTTP == "", // nobody has asked for it, so it must cost little
 		Dialer:       d.Dialer()}
 	o.Ignore, _ = wholeNames("--ignore-groups", d.cfg.IgnoreGroups) // checked before

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -109,6 +110,25 @@ func TestEachCommandTakesEachNameOfAPartition(t *testing.T) {
 	f.want(0, "offsets delete g --topic 3", "deleted 1 offset")
 }
 
+func TestAWriteNeverTakesAFormerTopicForAPartition(t *testing.T) {
+	parallel(t)
+	daemon, _ := startDaemon(t, daemonConfig(t))
+	f := &front{t: t, etcd: daemon.EtcdEndpoints()[0]}
+	f.want(0, "topics create orders --partitions 4")
+	f.want(0, "topics create orders-2")
+	for _, to := range []string{"orders:2", "orders:3", "orders-2"} {
+		f.call("x\n", "produce "+to)
+	}
+	f.want(0, "consume orders orders-2 -g g -e --from-beginning")
+	f.want(0, "offsets delete g --topic orders-2", "deleted 1 offset")
+	f.want(0, "topics delete orders-2")
+
+	f.want(1, "offsets delete g --topic orders-2", "nothing is committed")
+	f.want(1, "offsets reset g --topic orders-2 --to-earliest --execute", "orders-2")
+	f.want(0, "offsets delete g --partition orders-2", "deleted 1 offset")
+	f.want(0, "offsets delete g --topic orders-3", "--topic orders-3 is no topic, and is taken as orders:3", "deleted 1 offset")
+}
+
 // plantDeadGroup gives a group a member that has claimed orders:0, and whose session has ended.
 func plantDeadGroup(t testing.TB, st registry.Store, group string, claimed time.Time) {
 	paths, p := registry.Root("").Group(group), registry.Partition{Topic: "orders", Home: 1}
@@ -149,29 +169,37 @@ func TestADeathHasATimeInTheHistoryOfTheCluster(t *testing.T) {
 	}
 }
 
-// BenchmarkHistoryOfTheCluster reports the processor time of the command, for groups with 20 entries and 12 offsets each.
+// BenchmarkHistoryOfTheCluster reports the processor time of the command, for 1,000 groups with 12 offsets and
+// one entry for each hour. Each group has an entry in the period.
 func BenchmarkHistoryOfTheCluster(b *testing.B) {
-	for _, size := range []int{100, 1000} {
-		srv := registrytest.Start(b)
-		plantHistories(b, srv.Store, size)
-		for _, flags := range []string{"--since 10m", "-o table", "-o json"} {
-			b.Run(fmt.Sprint(size, " ", flags), func(b *testing.B) {
-				var used time.Duration
-				for b.Loop() {
-					cmd := exec.Command(os.Args[0], strings.Fields("groups history "+flags+" --etcd-endpoints "+srv.Endpoint)...)
-					cmd.Env = append(os.Environ(), asMuster+"=1")
-					if _, err := cmd.Output(); err != nil {
-						b.Fatal(err)
-					}
-					used += cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
+	b.Run("20 entries", func(b *testing.B) { benchmarkHistory(b, 20, "--since 10m", "-o table", "-o json") })
+	b.Run("1000 entries", func(b *testing.B) { benchmarkHistory(b, history.Kept, "--since 10m", "--since 10h") })
+}
+
+func benchmarkHistory(b *testing.B, entries int, variants ...string) {
+	srv := registrytest.Start(b)
+	plantHistories(b, srv.Store, 1000, entries)
+	for _, flags := range variants {
+		b.Run(flags, func(b *testing.B) {
+			var used time.Duration
+			for b.Loop() {
+				cmd := exec.Command(os.Args[0], strings.Fields("groups history "+flags+" --etcd-endpoints "+srv.Endpoint)...)
+				cmd.Env = append(os.Environ(), asMuster+"=1")
+				if _, err := cmd.Output(); err != nil {
+					b.Fatal(err)
 				}
-				b.ReportMetric(used.Seconds()/float64(b.N), "cpu-s/op")
-			})
-		}
+				used += cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
+			}
+			b.ReportMetric(used.Seconds()/float64(b.N), "cpu-s/op")
+		})
 	}
 }
 
-func plantHistories(b *testing.B, st registry.Store, size int) {
+func plantHistories(b *testing.B, st registry.Store, size, entries int) {
+	daemon := registry.Put(registry.Root("").Broker(1), []byte(`{"version":1,"host":"127.0.0.1","port":1,"jmx_port":-1,"timestamp":"1"}`), 0)
+	if _, err := st.Txn(b.Context(), registry.Txn{Then: []registry.Op{daemon}}); err != nil {
+		b.Fatal(err)
+	}
 	if _, err := registry.CreateTopic(b.Context(), st, "", registry.TopicSpec{Name: "orders", Partitions: 12, NoLog: true}, nil); err != nil {
 		b.Fatal(err)
 	}
@@ -183,16 +211,18 @@ func plantHistories(b *testing.B, st registry.Store, size int) {
 			p := registry.Partition{Topic: "orders", Number: n}
 			names, ops = append(names, p.Name()), append(ops, registry.Put(paths.Offset(p), []byte("7"), 0))
 		}
-		for i := range 20 {
+		for i := range entries {
 			member := fmt.Sprint("worker-", i/2)
 			rec := registry.HistoryRecord{Member: member, Action: registry.ActionClaimed, Partitions: map[string][]string{"orders": names}, Causes: history.Of(member, history.Joined)}
 			if i%2 == 1 {
 				rec.Action, rec.Causes = registry.ActionReleased, history.Of(member, history.Left)
 			}
-			ops = append(ops, history.Put(paths, rec, time.Now().Add(time.Duration(i-19)*time.Hour).UnixMilli(), 1))
+			ops = append(ops, history.Put(paths, rec, time.Now().Add(time.Duration(i+1-entries)*time.Hour).UnixMilli(), 1))
 		}
-		if _, err := st.Txn(b.Context(), registry.Txn{Then: ops}); err != nil {
-			b.Fatal(err)
+		for part := range slices.Chunk(ops, registry.MaxTxnOps) {
+			if _, err := st.Txn(b.Context(), registry.Txn{Then: part}); err != nil {
+				b.Fatal(err)
+			}
 		}
 	}
 }

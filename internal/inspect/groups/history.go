@@ -85,6 +85,13 @@ func (e *Entry) explain(causes []history.Cause) {
 // A stand-in's keys vanish without an entry only when its client keeps the partitions in a Kafka group.
 func (e *Entry) beginsHolding() bool { return e.Action == registry.ActionClaimed && !e.standIn }
 
+// HasTopic reports whether the entry names a partition of that topic.
+func (e *Entry) HasTopic(topic string) bool {
+	transferred := e.record != nil && slices.ContainsFunc(e.record.Transfers, func(t registry.Transfer) bool { return t.Topic == topic })
+	return transferred || slices.ContainsFunc(e.Partitions, func(p PartitionName) bool { return p.Topic == topic }) ||
+		slices.ContainsFunc(e.Moves, func(h registry.Handover) bool { return h.Topic == topic })
+}
+
 // PartitionName is a partition in JSON.
 type PartitionName struct {
 	Topic     string `json:"topic"`
@@ -120,22 +127,22 @@ func History(ctx context.Context, st registry.Store, root registry.Root, group s
 	if len(kvs)+len(moves) == 0 {
 		return nil, nil, fmt.Errorf("%w: %s", ErrNotFound, group)
 	}
-	entries, bad := readHistory(keys.Parse(root, group, kvs), revision, moves)
-	return f.of(entries), bad, nil
+	g := keys.Parse(root, group, kvs)
+	past, bad := readPast(g)
+	return f.of(past.dated(g, revision, moves)), bad, nil
 }
 
-// readHistory returns the entries with their times, and with the group's changes of sides in a cut-over.
-func readHistory(g *keys.Group, revision int64, moves []cutover.Handover) ([]Entry, []error) {
-	past, bad := readPast(g)
-	entries := past.told(revision, readPresent(g))
-	for _, h := range moves {
-		entries = append(entries, plainEntry(h.Revision, unlessZero(h.Time), ActionMoved, h.Summary()))
+// dated returns the entries as people read them, with their times, and with the group's changes of sides in a cut-over.
+func (h past) dated(g *keys.Group, revision int64, moves []cutover.Handover) []Entry {
+	entries := h.told(revision, readPresent(g))
+	for _, m := range moves {
+		entries = append(entries, plainEntry(m.Revision, unlessZero(m.Time), ActionMoved, m.Summary()))
 	}
 	if len(moves) > 0 {
 		slices.SortStableFunc(entries, byRevision)
 	}
 	dateEntries(entries)
-	return entries, bad
+	return entries
 }
 
 func byRevision(a, b Entry) int { return cmp.Compare(a.Revision, b.Revision) }

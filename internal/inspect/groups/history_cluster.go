@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/muster-io/muster/internal/daemons"
@@ -25,6 +26,9 @@ const (
 	ActionDown     = "down"
 )
 
+// ErrUnknownDaemons means that the history of the cluster lacks the daemons.
+var ErrUnknownDaemons = errors.New("it is unknown which daemons have started or are down")
+
 // An Event is an entry in the history of the cluster. It is about a group or a daemon.
 type Event struct {
 	Group  *string `json:"group"`
@@ -33,70 +37,107 @@ type Event struct {
 }
 
 // ClusterHistory returns the histories of all groups with the changes of their offsets and of the daemons, oldest
-// first, and what could not be read.
-func ClusterHistory(ctx context.Context, st registry.Store, root registry.Root, f HistoryFilter) ([]Event, []error, error) {
+// first, and what could not be read. It calls troubles only if a daemon is down, to learn since when.
+func ClusterHistory(ctx context.Context, st registry.Store, root registry.Root, f HistoryFilter, troubles func() []Report) ([]Event, []error, error) {
 	if err := root.Check(ctx, st, nil); err != nil {
 		return nil, nil, err
 	}
-	kvs, revision, err := registry.List(ctx, st, root.Groups(), 0)
-	if err != nil {
-		return nil, nil, fmt.Errorf("list groups: %w", err)
+	ofDaemons, errDaemons := daemonEvents(ctx, st, root, troubles)
+	if errDaemons != nil && !errors.Is(errDaemons, registry.ErrPermission) {
+		return nil, nil, errDaemons
 	}
+	r := periodReader{store: st, root: root, filter: f}
+	// A running daemon gives each death an entry. Without one, any old claim may be the only trace of a recent death.
+	if !f.Since.IsZero() && slices.ContainsFunc(ofDaemons, func(e Event) bool { return e.Action == ActionStarted }) {
+		r.from = f.Since.Add(-lookBack).UnixMilli()
+	}
+	listed, revision, err := listGroupsFrom(ctx, st, root, r.from)
+	if err != nil {
+		return nil, nil, err
+	}
+	r.revision = revision
 	estate, err := cutover.ReadVisible(ctx, st, root)
 	if err != nil {
 		return nil, nil, err
 	}
-	byGroup := map[string][]registry.KV{}
 	for name := range estate.Moves {
-		byGroup[name] = nil
+		listed[name] = cmp.Or(listed[name], &listedGroup{})
 	}
-	for _, kv := range kvs {
-		if at := root.Locate(kv.Key); at.Group != "" && at.Kind != registry.KindOffset {
-			byGroup[at.Group] = append(byGroup[at.Group], kv)
-		}
-	}
-	names := slices.Sorted(maps.Keys(byGroup))
-	events, bad := make([][]Event, len(names), len(names)+1), make([][]error, len(names))
+	names := slices.Sorted(maps.Keys(listed))
+	events, bad, errs := make([][]Event, len(names)), make([][]error, len(names)), make([]error, len(names))
 	offload.Each(len(names), func(i int) {
-		events[i], bad[i] = eventsOf(keys.Parse(root, names[i], byGroup[names[i]]), names[i], revision, estate.Handovers(names[i]), f)
+		events[i], bad[i], errs[i] = r.read(ctx, names[i], listed[names[i]], estate.Handovers(names[i]))
 	})
-	ofDaemons, err := daemonEvents(ctx, st, root, revision, f)
-	return f.merge(append(events, ofDaemons)), slices.Concat(bad...), err
+	if err := cmp.Or(errs...); err != nil {
+		return nil, nil, err
+	}
+	if errDaemons != nil {
+		bad = append(bad, []error{errDaemons})
+	}
+	return f.merge(events, ofDaemons, revision), slices.Concat(bad...), nil
 }
 
-// LatestEvents returns the last entries of ClusterHistory. It reads only the named groups, which are those of
-// Observation.LatestChanged.
-func LatestEvents(ctx context.Context, st registry.Store, root registry.Root, names []string, limit int) ([]Event, error) {
-	f := HistoryFilter{Limit: limit}
+// LatestEvents has the last entries of ClusterHistory. The zero value has none.
+type LatestEvents struct {
+	Events []Event
+
+	ofGroups map[groupVersion][]Event
+	daemons  string // changes with the events of the daemons; empty if they are unknown
+}
+
+type groupVersion struct {
+	group      string
+	lastChange int64
+}
+
+// Update returns the last entries, at most limit. It reads only the groups that have changed last, and only if they
+// have changed again. After an error, the result has what could be read.
+func (l LatestEvents) Update(ctx context.Context, st registry.Store, root registry.Root, o *Observation, limit int) (LatestEvents, error) {
+	next, f := LatestEvents{ofGroups: map[groupVersion][]Event{}}, HistoryFilter{Limit: limit}
+	versions, daemons := o.latestChanged(limit)
+	isKnown := func(v groupVersion) bool { _, known := l.ofGroups[v]; return known }
+	if daemons == l.daemons && len(versions) == len(l.ofGroups) && !slices.ContainsFunc(versions, func(v groupVersion) bool { return !isKnown(v) }) {
+		return l, nil
+	}
 	var events [][]Event
 	var newest int64
-	for _, name := range names {
-		kvs, revision, errKeys := readKeys(ctx, st, root, name)
-		moves, errMoves := cutover.ReadHandovers(ctx, st, root, name)
-		if err := cmp.Or(errKeys, errMoves); err != nil {
-			return nil, fmt.Errorf("history of group %s: %w", name, err)
+	for _, v := range versions {
+		list := l.ofGroups[v]
+		if !isKnown(v) {
+			kvs, revision, errKeys := readKeys(ctx, st, root, v.group)
+			moves, errMoves := cutover.ReadHandovers(ctx, st, root, v.group)
+			if err := cmp.Or(errKeys, errMoves); err != nil {
+				return next, fmt.Errorf("history of group %s: %w", v.group, err)
+			}
+			g := keys.Parse(root, v.group, kvs)
+			past, _ := readPast(g) // the doctor reports unreadable entries
+			list, newest = f.eventsOf(g, v.group, past.dated(g, revision, moves)), revision
 		}
-		list, _ := eventsOf(keys.Parse(root, name, kvs), name, revision, moves, f) // the doctor reports unreadable entries
-		events, newest = append(events, list), revision
+		next.ofGroups[v], events = list, append(events, list)
 	}
-	ofDaemons, err := daemonEvents(ctx, st, root, newest, f)
-	return f.merge(append(events, ofDaemons)), err
+	ofDaemons, err := daemonEvents(ctx, st, root, o.ClusterTroubles)
+	if err == nil {
+		next.daemons = daemons
+	}
+	next.Events = f.merge(events, ofDaemons, newest)
+	return next, err
 }
 
-// LatestChanged returns the n groups with the newest entries in the history of the cluster, and a text that changes with those entries.
-func (o *Observation) LatestChanged(n int) (names []string, version string) {
-	list := slices.DeleteFunc(slices.Clone(o.Groups), func(f *Facts) bool { return f.Description == nil })
-	slices.SortFunc(list, func(a, b *Facts) int {
-		return cmp.Or(cmp.Compare(b.Description.lastChange(), a.Description.lastChange()), cmp.Compare(a.Group, b.Group))
+// latestChanged returns the n groups with the newest entries in the history of the cluster, and a text that changes with those of the daemons.
+func (o *Observation) latestChanged(n int) (versions []groupVersion, daemons string) {
+	for _, f := range o.Groups {
+		if f.Description != nil {
+			versions = append(versions, groupVersion{f.Group, f.Description.lastChange()})
+		}
+	}
+	slices.SortFunc(versions, func(a, b groupVersion) int {
+		return cmp.Or(cmp.Compare(b.lastChange, a.lastChange), cmp.Compare(a.group, b.group))
 	})
-	for _, f := range list[:min(len(list), n)] {
-		names = append(names, f.Group)
-		version += fmt.Sprintln(f.Group, f.Description.lastChange())
-	}
+	daemons = fmt.Sprintln(len(o.ClusterTroubles())) // a trouble dates an outage
 	for _, c := range o.Checkups() {
-		version += fmt.Sprintln(c.Broker, c.State == DaemonDown, c.Registered)
+		daemons += fmt.Sprintln(c.Broker, c.State == DaemonDown, c.Registered)
 	}
-	return names, version
+	return versions[:min(len(versions), n)], daemons
 }
 
 func (d *Description) lastChange() int64 {
@@ -106,8 +147,8 @@ func (d *Description) lastChange() int64 {
 	return d.changedAt
 }
 
-func eventsOf(g *keys.Group, name string, revision int64, moves []cutover.Handover, f HistoryFilter) ([]Event, []error) {
-	entries, bad := readHistory(g, revision, moves)
+// eventsOf adds the changes of a group's offsets to its entries, and returns those that are selected.
+func (f HistoryFilter) eventsOf(g *keys.Group, name string, entries []Entry) []Event {
 	if r := g.LastReset.Valid(); r != nil {
 		entries = append(entries, plainEntry(g.LastReset.ModRevision, millis.Parse(r.Time), ActionReset, "its offsets were reset by "+r.By))
 	}
@@ -117,67 +158,52 @@ func eventsOf(g *keys.Group, name string, revision int64, moves []cutover.Handov
 	slices.SortStableFunc(entries, byRevision)
 	// A rebalance passes any filter, because it may have moved any partition of its own group.
 	if !f.mayConcern(entries) {
-		return nil, bad
+		return nil
 	}
 	entries = f.of(entries)
 	events := make([]Event, len(entries))
 	for i, e := range entries {
 		events[i] = Event{Group: &name, Entry: e}
 	}
-	return events, bad
+	return events
 }
 
 // mayConcern reports whether a group is known to have one of the selected topics.
 func (f HistoryFilter) mayConcern(entries []Entry) bool {
-	selected := func(topic string) bool { _, ok := f.Only[topic]; return ok }
-	return f.Only == nil || slices.ContainsFunc(entries, func(e Entry) bool {
-		var transfers []registry.Transfer
-		if e.record != nil {
-			transfers = e.record.Transfers
+	for topic := range f.Only {
+		if slices.ContainsFunc(entries, func(e Entry) bool { return e.HasTopic(topic) }) {
+			return true
 		}
-		return slices.ContainsFunc(e.Partitions, func(p PartitionName) bool { return selected(p.Topic) }) ||
-			slices.ContainsFunc(e.Moves, func(h registry.Handover) bool { return selected(h.Topic) }) ||
-			slices.ContainsFunc(transfers, func(t registry.Transfer) bool { return selected(t.Topic) })
-	})
+	}
+	return f.Only == nil
 }
 
-// daemonEvents gives a daemon that is down that revision, because nobody records when it went.
-func daemonEvents(ctx context.Context, st registry.Store, root registry.Root, revision int64, f HistoryFilter) (events []Event, _ error) {
+// daemonEvents returns the start of each running daemon, and each daemon that is down.
+func daemonEvents(ctx context.Context, st registry.Store, root registry.Root, troubles func() []Report) (events []Event, _ error) {
 	kvs, now, errList := registry.List(ctx, st, root.Brokers(), 0)
 	m, errRead := daemons.Read(ctx, st, root)
-	if err := cmp.Or(errList, errRead); errors.Is(err, registry.ErrPermission) {
-		return nil, nil
-	} else if err != nil {
-		return nil, fmt.Errorf("read the daemons: %w", err)
-	}
-	add := func(id int32, e Entry) {
-		if len(f.of([]Entry{e})) > 0 {
-			events = append(events, Event{Broker: &id, Entry: e})
-		}
+	if err := cmp.Or(errList, errRead); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrUnknownDaemons, err)
 	}
 	for _, kv := range kvs {
 		if id, rec, err := root.ParseBroker(kv); err == nil { // the doctor reports the others
-			add(id, plainEntry(kv.CreateRevision, millis.Parse(rec.Timestamp), ActionStarted, subjectOf(id)+" has registered"))
+			events = append(events, Event{Broker: &id, Entry: plainEntry(kv.CreateRevision, millis.Parse(rec.Timestamp), ActionStarted, subjectOf(id)+" has registered")})
 		}
 	}
+	troubles = sync.OnceValue(troubles)
 	for _, id := range slices.Sorted(maps.Keys(m.Expected)) {
-		if m.Expected[id].Down {
-			add(id, plainEntry(max(revision, now), nil, ActionDown, subjectOf(id)+" is down"))
+		if !m.Expected[id].Down {
+			continue
 		}
-	}
-	return events, nil
-}
-
-// DateOutages gives each daemon that is down the time at which an Observer noticed that, and drops those before since.
-func DateOutages(events []Event, troubles []Report, since time.Time) []Event {
-	for _, t := range troubles {
-		for i := range events {
-			if e := &events[i]; t.Kind == TroubleDaemonDown && e.Action == ActionDown && equal(e.Broker, t.Broker) {
+		e := plainEntry(now, nil, ActionDown, subjectOf(id)+" is down")
+		for _, t := range troubles() {
+			if t.Kind == TroubleDaemonDown && equal(&id, t.Broker) {
 				e.Time, e.AtLatest = new(t.Since.UTC()), true // the Observer may have started later
 			}
 		}
+		events = append(events, Event{Broker: &id, Entry: e})
 	}
-	return slices.DeleteFunc(events, func(e Event) bool { return e.Action == ActionDown && e.Time != nil && e.Time.Before(since) })
+	return events, nil
 }
 
 // plainEntry returns an entry that names no member and no partition.
@@ -185,8 +211,17 @@ func plainEntry(revision int64, at *time.Time, action, reason string) Entry {
 	return Entry{Revision: revision, Time: at, Action: action, Partitions: []PartitionName{}, Reason: &reason}
 }
 
-// merge orders the events by revision, and keeps the newest within the limit.
-func (f HistoryFilter) merge(lists [][]Event) []Event {
+// merge adds the selected events of the daemons to those of the groups, which were read at that revision. It orders
+// all by revision, and keeps the newest within the limit.
+func (f HistoryFilter) merge(lists [][]Event, ofDaemons []Event, revision int64) []Event {
+	for _, e := range ofDaemons {
+		if e.Action == ActionDown { // nobody records when it went, so it comes last
+			e.Revision = max(e.Revision, revision)
+		}
+		if len(f.of([]Entry{e.Entry})) > 0 {
+			lists = append(lists, []Event{e})
+		}
+	}
 	var order []*Event // an Event is too large to be swapped often
 	for _, list := range lists {
 		for i := range list {

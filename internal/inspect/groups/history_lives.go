@@ -134,12 +134,15 @@ func (s *sessionFinder) lifeOf(member string) *life {
 func (l *life) over() bool { return l.departure != nil || l.died || l.leaving }
 
 // returns reports whether a join of the life's member is the return from a lost session. The next
-// life begins only with the member's own entry, which others may precede.
-func (l *life) returns() bool {
+// life begins only with the member's own entry, which others may precede. A much later join is an ordinary one.
+func (l *life) returns(join *Entry) bool {
 	if l.endedBy == 0 {
 		l = l.previous
 	}
-	return l != nil && l.departure != nil && l.departure.departure == history.LostSession
+	if l == nil || l.departure == nil || l.departure.departure != history.LostSession {
+		return false
+	}
+	return join.Time == nil || l.departure.Time == nil || join.Time.Sub(*l.departure.Time) < lookBack
 }
 
 // explainsByDrain reports whether the writer of e has only seen the member replace its registration,
@@ -187,7 +190,7 @@ func (s *sessionFinder) read(e *Entry) (n notes) {
 		case c.Event == history.Joined && l != nil && l.over() && l.holds == 0 && e.Snapshot != nil && *e.Snapshot > l.endedBy:
 			s.beginAgain(c.Member, e)
 		}
-		if l := s.current[c.Member]; c.Event == history.Joined && l != nil && l.returns() {
+		if l := s.current[c.Member]; c.Event == history.Joined && l != nil && l.returns(e) {
 			n.causes[i].Event = history.Rejoined
 		}
 	}

@@ -22,15 +22,15 @@ type Layout struct {
 	// Missing has the details of Description.Waiting.
 	Missing []Missing
 
-	kind    groupkind.Kind
-	index   map[registry.Partition]int      // of Partitions
-	shared  map[registry.Partition][]string // the owners of the partitions that have several
-	keys    *keys.Group                     // without the history
-	members []groupapi.ClassicMember        // at its coordinator
-	picture *Picture
-	moves   []GroupMove
-	deaths  deaths
-	bad     []error // of the keys that decide who owns what
+	kind       groupkind.Kind
+	index      map[registry.Partition]int      // of Partitions
+	shared     map[registry.Partition][]string // the owners of the partitions that have several
+	keys       *keys.Group                     // without the history
+	members    []groupapi.ClassicMember        // at its coordinator
+	picture    *Picture
+	moves      []GroupMove
+	unrecorded unrecorded
+	bad        []error // of the keys that decide who owns what
 
 	subscribed map[string]bool // nil without members, or if their topics are unknown
 }
@@ -91,7 +91,7 @@ func (pr *Painter) read(revision int64, kvs []registry.KV, topics *keys.Topics, 
 	for _, m := range l.Missing {
 		l.Waiting = append(l.Waiting, m.Text)
 	}
-	l.deaths = findDeaths(told, g.History, present)
+	l.unrecorded = findUnrecorded(told, g.History, present)
 	l.changedAt = max(g.LastReset.ModRevision, g.Migration.ModRevision)
 	if len(told) > 0 {
 		l.changedAt = max(l.changedAt, told[len(told)-1].Revision)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/contain"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -52,6 +53,8 @@ type ObserverOptions struct {
 	AllOrNothing bool
 	// RecordDeaths lets the Observer write the time of a death that nobody else records to the group's history.
 	RecordDeaths bool
+	// Failures, if not nil, learns of the writes for RecordDeaths that fail.
+	Failures *retrylog.Tracker
 	// Ignore, if not nil, matches the groups that never have Troubles.
 	Ignore *regexp.Regexp
 	Logger *slog.Logger // nil discards

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
@@ -18,19 +19,18 @@ import (
 // recordAfter leaves the entry to a successor, or to a daemon or an agent that knows more about the death.
 const recordAfter = time.Second
 
-// deaths are those of a group that no entry records or follows.
-type deaths struct {
-	members []string
+// unrecorded has the deaths and the lost owner keys of a group that no entry records or follows.
+type unrecorded struct {
+	dead    []string        // members
 	lost    []Entry         // the ownerships of living members whose keys are gone
 	deleted map[string]bool // their topics that no longer exist; set for a poll
 	last    registry.KV     // the newest entry of the history, without its value
 	seen    time.Time       // when the Observer first found them
 	late    bool            // it was not watching, so they may be much older
-	tried   bool
 }
 
-// findDeaths takes the history as people read it. A member that has registered again will write the next entry itself.
-func findDeaths(told []Entry, entries []registry.KV, now present) (d deaths) {
+// findUnrecorded takes the history as people read it. A member that has registered again will write the next entry itself.
+func findUnrecorded(told []Entry, entries []registry.KV, now present) (d unrecorded) {
 	for _, e := range slices.Backward(told) {
 		if e.Time != nil {
 			break
@@ -39,7 +39,7 @@ func findDeaths(told []Entry, entries []registry.KV, now present) (d deaths) {
 		hasKey := func(p PartitionName) bool { return now.tokens[p.partition()] != 0 }
 		switch died := slices.ContainsFunc(e.Causes, history.IsDeath); {
 		case died && !registered:
-			d.members = append(d.members, e.Member)
+			d.dead = append(d.dead, e.Member)
 		case !died && registered && !slices.ContainsFunc(e.Partitions, hasKey):
 			d.lost = append(d.lost, e)
 		}
@@ -52,29 +52,28 @@ func findDeaths(told []Entry, entries []registry.KV, now present) (d deaths) {
 	return d
 }
 
-// noteDeaths takes in those of a group's new layout.
-func (g *observed) noteDeaths(now time.Time, found deaths) {
-	before := g.deaths
-	g.deaths = found
-	g.deaths.seen = now
-	g.deaths.late = g.layout == nil
-	isNew := func(id string) bool { return !slices.Contains(before.members, id) }
-	if len(found.members)+len(found.lost) > 0 && len(found.lost) <= len(before.lost) && !slices.ContainsFunc(found.members, isNew) {
-		g.deaths.seen, g.deaths.late = before.seen, before.late
+// noteUnrecorded takes in that of a group's new layout.
+func (g *observed) noteUnrecorded(now time.Time, found unrecorded) {
+	before := g.unrecorded
+	g.unrecorded = found
+	g.unrecorded.seen = now
+	g.unrecorded.late = g.layout == nil
+	isNew := func(id string) bool { return !slices.Contains(before.dead, id) }
+	if len(found.dead)+len(found.lost) > 0 && len(found.lost) <= len(before.lost) && !slices.ContainsFunc(found.dead, isNew) {
+		g.unrecorded.seen, g.unrecorded.late = before.seen, before.late
 	}
 }
 
-// planDeaths returns the deaths that the poll records, or nil. It keeps the group urgent until the first attempt.
-func (g *observed) planDeaths(now time.Time, topics *keys.Topics) *deaths {
+// planUnrecorded returns what the poll records, or nil. It keeps the group urgent until the first attempt.
+func (g *observed) planUnrecorded(now time.Time, topics *keys.Topics) *unrecorded {
 	switch {
-	case len(g.deaths.members)+len(g.deaths.lost) == 0:
+	case len(g.unrecorded.dead)+len(g.unrecorded.lost) == 0:
 		return nil
-	case now.Sub(g.deaths.seen) < recordAfter:
+	case now.Sub(g.unrecorded.seen) < recordAfter:
 		g.urgent = true
 		return nil
 	}
-	planned := g.deaths
-	g.deaths.tried = true
+	planned := g.unrecorded
 	planned.deleted = map[string]bool{}
 	for _, e := range planned.lost {
 		for _, p := range e.Partitions {
@@ -85,7 +84,7 @@ func (g *observed) planDeaths(now time.Time, topics *keys.Topics) *deaths {
 }
 
 // releaseOf returns the entry that the member would have written, had it still had the keys.
-func (d *deaths) releaseOf(e Entry) registry.HistoryRecord {
+func (d *unrecorded) releaseOf(e Entry) registry.HistoryRecord {
 	rec := registry.HistoryRecord{Member: e.Member, Action: registry.ActionReleased, Partitions: map[string][]string{}, Noticed: true, Late: d.late}
 	for _, p := range e.Partitions {
 		rec.Partitions[p.Topic] = append(rec.Partitions[p.Topic], p.partition().Name())
@@ -101,23 +100,25 @@ func (d *deaths) releaseOf(e Entry) registry.HistoryRecord {
 
 // recordDeaths writes nothing if the history has changed, so each death gets one entry however many daemons observe.
 func (w *watcher) recordDeaths(ctx context.Context, p *poll) {
-	ctx, cancel := context.WithTimeout(ctx, pollLimit)
+	limited, cancel := context.WithTimeout(ctx, pollLimit)
 	defer cancel()
 	for i := range p.groups {
-		d, paths := p.groups[i].deaths, w.root.Group(p.groups[i].name)
+		d, paths := p.groups[i].unrecorded, w.root.Group(p.groups[i].name)
 		if d == nil {
 			continue
 		}
 		t := registry.Txn{If: []registry.Cond{registry.CreatedAt(d.last.Key, d.last.CreateRevision), registry.UnmodifiedSince(paths.History(), d.last.CreateRevision)}}
-		for _, id := range d.members[:min(len(d.members), registry.MaxTxnOps-len(t.If))] { // the next layout has the rest
+		for _, id := range d.dead[:min(len(d.dead), registry.MaxTxnOps-len(t.If))] { // the next layout has the rest
 			t.If = append(t.If, registry.Absent(paths.ID(id)))
 			t.Then = append(t.Then, history.Noticed(paths, id, d.seen, d.late))
 		}
 		for _, e := range d.lost[:min(len(d.lost), registry.MaxTxnOps-len(t.Then))] {
 			t.Then = append(t.Then, history.Put(paths, d.releaseOf(e), d.seen.UnixMilli(), 0))
 		}
-		if _, err := w.store.Txn(ctx, t); err != nil && !d.tried && ctx.Err() == nil {
-			w.log.Warn("cannot record the time of a death in the history, trying again", "group", p.groups[i].name, "error", err)
+		_, err := w.store.Txn(limited, t)
+		if ctx.Err() != nil {
+			return
 		}
+		w.failures.Note(retrylog.Group("recording a death or a lost owner key in the history of", p.groups[i].name), err, time.Now())
 	}
 }

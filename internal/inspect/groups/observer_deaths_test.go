@@ -2,9 +2,15 @@ package groups_test
 
 import (
 	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/internal/testkit/bubble"
@@ -107,4 +113,77 @@ func TestKeysThatGoWithTheirTopicAreAMove(t *testing.T) {
 			t.Errorf("the entries are %+v, and the last move is %+v", list, last)
 		}
 	})
+}
+
+// fullStore refuses writes while full is set.
+type fullStore struct {
+	*memory.Store
+	full atomic.Bool
+}
+
+func (s *fullStore) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
+	if s.full.Load() && slices.ContainsFunc(t.Then, func(op registry.Op) bool { return op.Kind == registry.OpPut }) {
+		return registry.TxnResult{}, registry.ErrNoSpace
+	}
+	return s.Store.Txn(ctx, t)
+}
+
+func TestADeathThatCannotBeRecordedIsALastingFailure(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := stageWithOwner(t)
+		st, failures := &fullStore{Store: s.st}, retrylog.NewTracker(slog.New(slog.DiscardHandler))
+		st.full.Store(true)
+		ctx, stop := context.WithCancel(t.Context())
+		var running sync.WaitGroup
+		defer running.Wait()
+		defer stop()
+		running.Go(func() {
+			groups.NewObserver().Run(ctx, groups.ObserverOptions{Store: st, Root: root, RecordDeaths: true, Failures: failures})
+		})
+		s.dies("a")
+		time.Sleep(10 * time.Minute)
+		if list := failures.Lasting(time.Now()); len(list) != 1 || !errors.Is(list[0].Cause, registry.ErrNoSpace) || time.Since(list[0].Since) < 9*time.Minute {
+			t.Errorf("the failures are %v", list)
+		}
+		st.full.Store(false)
+		time.Sleep(time.Minute)
+		if list := failures.Lasting(time.Now()); len(list) > 0 || s.lastHour().Time == nil {
+			t.Errorf("with room, the failures are %v, and the entry is %+v", list, s.lastHour())
+		}
+	})
+}
+
+func TestAProblemOfAGroupReturnsAfterARestart(t *testing.T) {
+	for name, c := range map[string]struct {
+		kind    groups.TroubleKind
+		breakIt func(*mill)
+	}{
+		"a stall":      {groups.TroubleStalled, func(*mill) {}},
+		"no owner":     {groups.TroubleOwnerless, func(m *mill) { m.stage.write(registry.Delete(m.stage.paths.Owners() + "t/1-0")) }},
+		"a death":      {groups.TroubleNoMembers, func(m *mill) { m.recordOwnership(registry.ActionClaimed, history.Joined); m.stage.dies("a") }},
+		"a clean exit": {groups.TroubleNoMembers, func(m *mill) { m.recordOwnership(registry.ActionReleased, history.Left); m.stage.dies("a") }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				m := newMill(t, 0, 5, queue{arrive: even(10), can: even(20)})
+				m.run(30)
+				m.change(0, func(q *queue) { q.stopped = true })
+				c.breakIt(m)
+				for _, when := range []string{"before", "after"} {
+					m.run(150)
+					if m.trouble(c.kind) == nil {
+						t.Fatalf("%s a restart, the troubles are %+v", when, m.facts().Troubles)
+					}
+					m.stop()
+					m.startObserver()
+				}
+			})
+		})
+	}
+}
+
+// recordOwnership writes the entry of the member a for the only partition.
+func (m *mill) recordOwnership(action, event string) {
+	rec := registry.HistoryRecord{Member: "a", Action: action, Partitions: map[string][]string{"t": {"1-0"}}, Causes: history.Of("a", event)}
+	m.stage.write(history.Put(m.stage.paths, rec, time.Now().UnixMilli(), 1))
 }

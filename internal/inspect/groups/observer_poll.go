@@ -48,10 +48,10 @@ type poll struct {
 type polled struct {
 	name        string
 	layout      *Layout
-	coordinated bool    // ask for its members
-	rests       bool    // it has the coordinator's last answers already
-	askHold     bool    // ask who has the group in Kafka
-	deaths      *deaths // to record; may be nil
+	coordinated bool        // ask for its members
+	rests       bool        // it has the coordinator's last answers already
+	askHold     bool        // ask who has the group in Kafka
+	unrecorded  *unrecorded // to record; may be nil
 
 	positions
 	starts map[registry.Partition]int64 // of the whole poll

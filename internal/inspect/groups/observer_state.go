@@ -115,11 +115,11 @@ type observed struct {
 	topicAsked time.Time
 	unchanged  bool // its offsets in the topic were the same in the last two polls
 
-	progress progress
-	deaths   deaths
-	losses   losses
-	troubles troubles
-	facts    *Facts // nil until it has been read and polled
+	progress   progress
+	unrecorded unrecorded
+	losses     losses
+	troubles   troubles
+	facts      *Facts // nil until it has been read and polled
 }
 
 func newObserverState(mute func(string, bool)) *observerState {
@@ -216,7 +216,7 @@ func (s *observerState) endRead(now time.Time, g *observed, l *Layout, hasKeys b
 		return
 	}
 	l.moves = slices.Clone(l.moves[max(len(l.moves)-keptMoves, 0):])
-	g.noteDeaths(now, l.deaths)
+	g.noteUnrecorded(now, l.unrecorded)
 	l.dateMoves(now, cmp.Or(g.layout, &Layout{}).moves)
 	if hasKeys != g.hasKeys {
 		s.mute(g.name, hasKeys)
@@ -282,7 +282,7 @@ func (s *observerState) plan(now time.Time, wanted map[string]bool) (_ *poll, ne
 		g.urgent = false
 		p.groups[i].askHold = s.planHold(now, p, g, wanted[g.name])
 		if s.recordsDeaths {
-			p.groups[i].deaths = g.planDeaths(now, s.topics)
+			p.groups[i].unrecorded = g.planUnrecorded(now, s.topics)
 		}
 	}
 	s.planStarts(now, p)

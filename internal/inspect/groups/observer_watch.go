@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/base/contain"
+	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/inspect/offload"
@@ -43,6 +44,7 @@ const (
 type watcher struct {
 	out          *Observer
 	log          *slog.Logger
+	failures     *retrylog.Tracker
 	store        registry.Store
 	filtered     registry.Store
 	root         registry.Root
@@ -79,6 +81,7 @@ func newWatcher(o *Observer, opts ObserverOptions) *watcher {
 	})
 	w.state.ignore, w.state.recordsDeaths = opts.Ignore, opts.RecordDeaths
 	w.log = cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
+	w.failures = cmp.Or(opts.Failures, retrylog.NewTracker(w.log))
 	if opts.Filter != nil {
 		w.filtered = opts.Filter(w.keeper())
 	}

@@ -231,6 +231,9 @@ func incompatible(g *keys.Group) []string {
 // mergeSingles joins the entries of a ZooKeeper member, which claims and releases one
 // partition at a time. It keeps the order of each member's and each partition's entries.
 func mergeSingles(entries []Entry) []Entry {
+	if !slices.ContainsFunc(entries, func(e Entry) bool { return e.single }) {
+		return entries
+	}
 	merged := []Entry{}
 	ofMember, ofPartition := map[string]int{}, map[PartitionName]int{} // their last places in merged
 	for _, e := range entries {

@@ -24,9 +24,9 @@ type changes struct {
 	Problem text   `json:"problem"`
 	Command string `json:"command"`
 
-	version string // see groups.Observation.LatestChanged
-	at      time.Time
-	rows    []row
+	latest groups.LatestEvents
+	at     time.Time
+	rows   []row
 }
 
 type changeRow struct {
@@ -40,21 +40,17 @@ type changeRow struct {
 	Reason     text   `json:"reason"`
 }
 
-// readChanges reads only the groups that have changed last, and only if they have changed again.
 func (s *site) readChanges(ctx context.Context) *changes {
-	o := s.Observer.Latest()
-	names, version := o.LatestChanged(shownChanges)
-	if last := s.changes.latest.Load(); last != nil && last.version == version && last.Problem == "" {
-		same := *last
-		same.at = time.Now()
-		return &same
+	var before groups.LatestEvents
+	if last := s.changes.latest.Load(); last != nil {
+		before = last.latest
 	}
 	ctx, cancel := context.WithTimeout(ctx, readLimit)
 	defer cancel()
-	events, err := groups.LatestEvents(ctx, s.Store, s.Root, names, shownChanges)
-	c := &changes{Problem: errorText(err), Command: s.commands.Plain("groups history --since 1h"), version: version, at: time.Now()}
+	latest, err := before.Update(ctx, s.Store, s.Root, s.Observer.Latest(), shownChanges)
+	c := &changes{Problem: errorText(err), Command: s.commands.Plain("groups history --since 1h"), latest: latest, at: time.Now()}
 	seen := map[int64]int{} // one revision may have several entries
-	for _, e := range groups.DateOutages(events, o.ClusterTroubles(), time.Time{}) {
+	for _, e := range latest.Events {
 		line := e.Lines()[0]
 		r := changeRow{Time: millis(e.Time), GroupID: url.QueryEscape(orZero(e.Group)), Group: name(orZero(e.Group)), Member: brief(line.Member),
 			Action: text(line.Action), Partitions: text(safetext.Abridge(line.Partitions, maxChangeText)), Reason: brief(line.Reason)}

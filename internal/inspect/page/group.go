@@ -344,27 +344,20 @@ func (v *groupView) addShare(r *partitionRow, p groups.Row, labels labels) {
 // maxRanges is how many ranges of partitions a sentence names before it counts the rest.
 const maxRanges = 4
 
-// listPartitions writes sorted partitions as the commands take them: "orders:0-3,7 payments:1".
+// listPartitions writes the first ranges of sorted partitions, and counts the rest.
 func listPartitions(list []registry.TopicPartition) text {
-	var b strings.Builder
-	i, ranges := 0, 0
+	var shown []groups.PartitionName
+	ranges := 0
 	for run := range safetext.Runs(list, func(a, b registry.TopicPartition) bool {
 		return b == registry.TopicPartition{Topic: a.Topic, Number: a.Number + 1}
 	}) {
-		switch first := run[0]; {
-		case ranges == maxRanges:
-			return text(safetext.More(b.String(), len(list)-i))
-		case i == 0:
-			fmt.Fprintf(&b, "%s:%d", first.Topic, first.Number)
-		case first.Topic != list[i-1].Topic:
-			fmt.Fprintf(&b, " %s:%d", first.Topic, first.Number)
-		default:
-			fmt.Fprintf(&b, ",%d", first.Number)
+		if ranges == maxRanges {
+			return text(safetext.More(groups.PartitionsText(shown), len(list)-len(shown)))
 		}
-		if len(run) > 1 {
-			fmt.Fprintf(&b, "-%d", run[len(run)-1].Number)
+		for _, p := range run {
+			shown = append(shown, groups.PartitionName{Topic: p.Topic, Partition: p.Number})
 		}
-		i, ranges = i+len(run), ranges+1
+		ranges++
 	}
-	return text(b.String())
+	return text(groups.PartitionsText(shown))
 }

@@ -145,6 +145,11 @@ func (n PartitionName) MayBePartition() bool { return n.list != "" || kafkaName.
 // Topic returns the topic of TOPIC:… or TOPIC/…, and "" for the other forms, which need a look at the topics.
 func (n PartitionName) Topic() string { return n.topic }
 
+// MayMeanTopic reports whether --topic has a name that was resolved to the partitions p only because no topic has that name.
+func (n PartitionName) MayMeanTopic(p Partitions) bool {
+	return n.flag == "--topic" && n.topic == "" && len(p.Numbers) > 0
+}
+
 // pair returns the two numbers of a list such as "1-3", which is a range or the name of a key.
 func (n PartitionName) pair() (first, second int32, ok bool) {
 	a, b, _ := strings.Cut(n.list, "-")
@@ -182,7 +187,7 @@ func (n PartitionName) Resolve(known Topics) (Partitions, error) {
 	if n.within == "" {
 		return n.resolve(known, false)
 	}
-	p, err := n.resolve(onlyTopic{n.within, known}, false)
+	p, err := n.resolve(OnlyTopic(n.within, known), false)
 	if err == nil && (p.Topic != n.within || len(p.Numbers) == 0) {
 		err = WrongUse("%s %s is no partition of --topic %s", n.flag, n.text, n.within)
 	}
@@ -285,14 +290,17 @@ func ParseOnePartition(topic, text string) (number int32, ok bool) {
 	if _, number, isPair := names[0].pair(); isPair && names[0].slash {
 		return number, names[0].topic == topic && number < registry.MaxPartitions
 	}
-	p, err := names[0].ResolveOne(onlyTopic{name: topic})
+	p, err := names[0].ResolveOne(OnlyTopic(topic, nil))
 	if err != nil || p.Topic != topic || len(p.Numbers) != 1 {
 		return 0, false
 	}
 	return p.Numbers[0], true
 }
 
-// onlyTopic hides all other topics. If known is nil, the topic exists, and its partitions are unknown.
+// OnlyTopic hides all topics but one, which is also that of a bare number. If known is nil, the topic exists, and its
+// partitions are unknown.
+func OnlyTopic(name string, known Topics) Topics { return onlyTopic{name, known} }
+
 type onlyTopic struct {
 	name  string
 	known Topics

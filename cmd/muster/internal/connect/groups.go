@@ -106,7 +106,7 @@ func (l noticingLogs) Ends(ctx context.Context, partitions []registry.TopicParti
 // WarnOfGaps prints why a list or description is incomplete.
 func (cl *Client) WarnOfGaps(c *cli.Command, bad []error) {
 	for _, err := range bad {
-		if errors.Is(err, groups.ErrUnknownOffsets) || errors.Is(err, groups.ErrUnknownMembers) {
+		if errors.Is(err, groups.ErrUnknownOffsets) || errors.Is(err, groups.ErrUnknownMembers) || errors.Is(err, groups.ErrUnknownDaemons) {
 			output.Notice(c, "%v", NameRight(err))
 		} else {
 			cl.Warn([]error{err})

@@ -8,7 +8,10 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/urfave/cli/v3"
+
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
+	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/registry"
@@ -42,6 +45,32 @@ func (cl *Client) TopicsOf(ctx context.Context, group string, d *groups.Descript
 		return own, nil
 	})
 	return t
+}
+
+// ResolveForWrite resolves names for a command that changes a group. It takes orders-2 for a topic if the group's
+// history has one of that name, because a repeated command would otherwise hit a partition of orders. Or else it
+// says what it has understood.
+func (cl *Client) ResolveForWrite(ctx context.Context, c *cli.Command, group string, names []cmdline.PartitionName) ([]cmdline.Partitions, error) {
+	chosen, err := cmdline.ResolveAll(names, cl.TopicsOf(ctx, group, nil))
+	readHistory := sync.OnceValues(func() ([]groups.Entry, error) {
+		list, _, err := groups.History(ctx, cl.Store, cl.Root, group, groups.HistoryFilter{})
+		return list, err
+	})
+	for i, p := range chosen {
+		if !names[i].MayMeanTopic(p) {
+			continue
+		}
+		past, err := readHistory()
+		if err != nil && !errors.Is(err, groups.ErrNotFound) {
+			return nil, err
+		}
+		if topic := names[i].String(); slices.ContainsFunc(past, func(e groups.Entry) bool { return e.HasTopic(topic) }) {
+			chosen[i] = cmdline.Partitions{Topic: topic}
+		} else {
+			output.Notice(c, "--topic %s is no topic, and is taken as %s:%s", topic, p.Topic, safetext.Ranges(p.Numbers))
+		}
+	}
+	return chosen, err
 }
 
 // describeForNames returns a group without partitions if there is no such group.
@@ -177,29 +206,19 @@ func (cl *Client) Homes(ctx context.Context, topic string) (map[int32]int32, err
 // ClusterTopics tells what the names of partitions mean outside a group. It implements cmdline.Topics.
 type ClusterTopics struct {
 	homes func(topic string) (map[int32]int32, error)
-	named []string
 }
 
-// Topics takes the topics that the command has been given. A bare number is in the only one of them.
-func (cl *Client) Topics(ctx context.Context, named []string) ClusterTopics {
-	return ClusterTopics{func(topic string) (map[int32]int32, error) { return cl.Homes(ctx, topic) }, named}
+// Topics returns those of the cluster.
+func (cl *Client) Topics(ctx context.Context) ClusterTopics {
+	return ClusterTopics{func(topic string) (map[int32]int32, error) { return cl.Homes(ctx, topic) }}
 }
 
 // Homes implements cmdline.Topics.
-// If the command has been given topics, no other one counts.
-func (t ClusterTopics) Homes(topic string) (map[int32]int32, error) {
-	if len(t.named) > 0 && !slices.Contains(t.named, topic) {
-		return nil, nil
-	}
-	return t.homes(topic)
-}
+func (t ClusterTopics) Homes(topic string) (map[int32]int32, error) { return t.homes(topic) }
 
 // Default implements cmdline.Topics.
 func (t ClusterTopics) Default() (string, error) {
-	if len(t.named) != 1 {
-		return "", errors.New("no single topic or group is named")
-	}
-	return t.named[0], nil
+	return "", errors.New("no single topic or group is named")
 }
 
 // Check fails unless the topic and the partitions exist.

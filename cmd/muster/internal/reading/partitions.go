@@ -55,13 +55,13 @@ func (place *Place) Resolve(ctx context.Context, c *cli.Command, cl *connect.Cli
 	if err != nil {
 		return nil, err
 	}
-	chosen, err := cmdline.ResolveAll(names, cl.Topics(ctx, nil))
+	chosen, err := cmdline.ResolveAll(names, cl.Topics(ctx))
 	if err != nil {
 		return nil, err
 	}
 	var whole []cmdline.Partitions
 	for _, topic := range slices.Compact(slices.Sorted(slices.Values(plain))) {
-		p, err := cmdline.ResolveTopic(topic, cl.Topics(ctx, nil))
+		p, err := cmdline.ResolveTopic(topic, cl.Topics(ctx))
 		if err != nil {
 			return nil, err
 		}
@@ -91,7 +91,7 @@ func (place *Place) resolveFlag(ctx context.Context, cl *connect.Client, topics 
 	for _, n := range place.names {
 		before := len(chosen)
 		for topic := range topics { // a bare number counts for each
-			p, err := n.Resolve(cl.Topics(ctx, []string{topic}))
+			p, err := n.Resolve(cmdline.OnlyTopic(topic, cl.Topics(ctx)))
 			if err != nil {
 				return nil, err
 			}

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/cmd/muster/internal/output"
-	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/offsets/groupapi"
 )
@@ -69,9 +68,11 @@ func printConsumerMembers(w io.Writer, members []groups.Member, now time.Time) {
 
 // topicsText shows partitions as one word: audit:0,orders:0-3,7.
 func topicsText(topics map[string][]int32) string {
-	var parts []string
+	var list []groups.PartitionName
 	for _, topic := range slices.Sorted(maps.Keys(topics)) {
-		parts = append(parts, topic+":"+safetext.Ranges(topics[topic]))
+		for _, number := range topics[topic] {
+			list = append(list, groups.PartitionName{Topic: topic, Partition: number})
+		}
 	}
-	return strings.Join(parts, ",")
+	return strings.ReplaceAll(groups.PartitionsText(list), " ", ",")
 }

@@ -83,22 +83,22 @@ func showGroupHistory(ctx context.Context, c *cli.Command, cl *connect.Client, g
 }
 
 func showClusterHistory(ctx context.Context, c *cli.Command, cl *connect.Client, f groups.HistoryFilter, names []cmdline.PartitionName) error {
-	known := cl.Topics(ctx, nil)
+	known := cl.Topics(ctx)
 	chosen, err := cmdline.ResolveAll(names, known)
 	if err != nil {
 		return err
 	}
 	f.Only = cmdline.ByTopic(chosen)
-	list, bad, err := groups.ClusterHistory(ctx, cl.Store, cl.Root, f)
+	list, bad, err := groups.ClusterHistory(ctx, cl.Store, cl.Root, f, func() []groups.Report {
+		if observed := watch.Ask(ctx, cl.Store, cl.Root, "").Status; observed != nil {
+			return observed.Troubles
+		}
+		return nil
+	})
 	if err != nil {
 		return err
 	}
-	cl.Warn(bad)
-	if slices.ContainsFunc(list, func(e groups.Event) bool { return e.Action == groups.ActionDown }) {
-		if observed := watch.Ask(ctx, cl.Store, cl.Root, "").Status; observed != nil {
-			list = groups.DateOutages(list, observed.Troubles, f.Since)
-		}
-	}
+	cl.WarnOfGaps(c, bad)
 	for _, p := range chosen {
 		// The history may have a topic that no longer exists.
 		named := func(ch groups.Event) bool {

@@ -79,7 +79,7 @@ func listGroups(ctx context.Context, c *cli.Command) error {
 			}
 			findAtKafka(ctx, c, cl, found)
 			for i, topic := range filter.topics {
-				if p, err := cmdline.ResolveTopic(topic, cl.Topics(ctx, nil)); err == nil { // otherwise the name stands for itself
+				if p, err := cmdline.ResolveTopic(topic, cl.Topics(ctx)); err == nil { // otherwise the name stands for itself
 					filter.topics[i] = p.Topic
 				}
 			}

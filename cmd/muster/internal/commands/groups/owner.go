@@ -104,7 +104,7 @@ func choosePartition(ctx context.Context, c *cli.Command, cl *connect.Client, gr
 	}
 	if err == nil && partition != nil {
 		if topic != nil {
-			known = cl.Topics(ctx, []string{p.Topic})
+			known = cmdline.OnlyTopic(p.Topic, cl.Topics(ctx))
 		}
 		whole := p
 		if p, err = partition.ResolveOne(known); err == nil && topic != nil && (p.Topic != whole.Topic || len(whole.Numbers) > 0) {

@@ -82,7 +82,7 @@ func withScopes(ctx context.Context, c *cli.Command, f func(ctx context.Context,
 		return err
 	}
 	return withOperator(ctx, c, func(ctx context.Context, cl *connect.Client, s pausedrain.Operator) error {
-		chosen, err := cmdline.ResolveAll(names, cl.TopicsOf(ctx, name, nil))
+		chosen, err := cl.ResolveForWrite(ctx, c, name, names)
 		if err != nil {
 			return err
 		}

@@ -98,7 +98,7 @@ func selections(ctx context.Context, c *cli.Command, cl *connect.Client, group s
 	if err != nil {
 		return nil, err
 	}
-	chosen, err := cmdline.ResolveAll(names, cl.TopicsOf(ctx, group, nil))
+	chosen, err := cl.ResolveForWrite(ctx, c, group, names)
 	for _, p := range chosen {
 		list = append(list, transfer.Selection(p))
 	}
