@@ -38,7 +38,7 @@ import (
 )
 
 // Facts holds what is known about a group. The members and the record are from one revision,
-// and the offsets were read after it.
+// and the offsets are no older.
 type Facts struct {
 	Group string
 

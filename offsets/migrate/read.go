@@ -16,7 +16,8 @@ import (
 
 // readStores collects the facts of a group that moves to the store to. It reads the members and the
 // record first, then the source store, and the target last. A member that had applied the
-// record then has committed to the target whatever the source shows.
+// record then has committed to the target whatever the source shows. If the registry is the source,
+// its offsets come with the members.
 //
 // In a Kafka group it reads the topic last. Commits go there first, so its offsets are then no
 // older than the keys that they replace, even if a member rewinds.
@@ -25,7 +26,8 @@ import (
 // if that topic is missing, because it can hold no offsets.
 func (m *Migrator) readStores(ctx context.Context, group, to string, create bool) (Facts, error) {
 	f := Facts{Group: group}
-	if err := m.readMembers(ctx, &f); err != nil {
+	inRegistry, err := m.readMembers(ctx, &f, to != registry.StorageRegistry)
+	if err != nil {
 		return f, fmt.Errorf("read the keys of group %s: %w", group, err)
 	}
 	if !create {
@@ -52,7 +54,13 @@ func (m *Migrator) readStores(ctx context.Context, group, to string, create bool
 		}
 		return err
 	}
-	readRegistry := func() error { return m.readOffsets(ctx, &f) }
+	readRegistry := func() (err error) {
+		if to == registry.StorageRegistry {
+			inRegistry, _, err = m.readAtOnce(ctx, m.offsetReads(group)...)
+		}
+		m.addOffsets(&f, slices.Concat(inRegistry...))
+		return err
+	}
 	order := []func() error{readRegistry, readTopic}
 	if to == registry.StorageRegistry && f.classicAt == 0 {
 		order = []func() error{readTopic, readRegistry}
@@ -69,22 +77,26 @@ func (m *Migrator) readStores(ctx context.Context, group, to string, create bool
 	return f, nil
 }
 
-// readMembers reads everything but the offsets, at one revision.
-func (m *Migrator) readMembers(ctx context.Context, f *Facts) error {
+// readMembers reads everything but the offsets, at one revision. If withOffsets is set, it also returns the keys of offsetReads.
+func (m *Migrator) readMembers(ctx context.Context, f *Facts, withOffsets bool) (inRegistry [][]registry.KV, _ error) {
 	paths := m.Root.Group(f.Group)
-	// The brokers and the settings are no keys of the group, so they are kept apart.
-	const brokers, config, others = 0, 1, 2
-	found, revision, err := m.readAtOnce(ctx, prefixed(m.Root.Brokers()), registry.Get(m.Root.GroupConfig(f.Group)),
+	const brokers, config, others = 0, 1, 2 // places in reads
+	reads := []registry.Op{prefixed(m.Root.Brokers()), registry.Get(m.Root.GroupConfig(f.Group)),
 		prefixed(paths.IDs()), prefixed(paths.Owners()), prefixed(paths.Storages()), prefixed(paths.Resets()), prefixed(paths.Joinings()),
-		registry.Get(paths.Migration()), registry.Get(paths.Protocol()), registry.Get(paths.Mixed()))
-	if err != nil {
-		return err
+		registry.Get(paths.Migration()), registry.Get(paths.Protocol()), registry.Get(paths.Mixed())}
+	end := len(reads)
+	if withOffsets {
+		reads = append(reads, m.offsetReads(f.Group)...)
 	}
-	listed := slices.Concat(found[others:]...)
+	found, revision, err := m.readAtOnce(ctx, reads...)
+	if err != nil {
+		return nil, err
+	}
+	listed := slices.Concat(found[others:end]...)
 	g := keys.Parse(m.Root, f.Group, listed)
 	f.keys, f.Revision, f.Brokers, f.Members = g, revision, len(found[brokers]), membersOf(g)
 	if err := m.markZooKeeperMembers(ctx, f, g); err != nil {
-		return err
+		return nil, err
 	}
 	f.Record, f.RecordAt, f.RecordErr = g.Migration.Valid(), g.Migration.ModRevision, g.Migration.Err
 	f.classicAt, f.resets = g.Protocol.CreateRevision, map[registry.Partition]Value{}
@@ -102,25 +114,25 @@ func (m *Migrator) readMembers(ctx context.Context, f *Facts) error {
 		}
 	}
 	f.handed = handedOf(g)
-	if len(found[config]) == 0 {
-		return nil
+	for _, kv := range found[config] {
+		if rec, err := registry.ParseGroupConfig(kv); err != nil {
+			m.warn(err)
+		} else {
+			f.DualCommit = registry.DualCommit(rec)
+		}
 	}
-	rec, err := registry.ParseGroupConfig(found[config][0])
-	if err != nil {
-		m.warn(err)
-		return nil
-	}
-	f.DualCommit = registry.DualCommit(rec)
-	return nil
+	return found[end:], nil
 }
 
-func (m *Migrator) readOffsets(ctx context.Context, f *Facts) error {
-	paths := m.Root.Group(f.Group)
-	found, _, err := m.readAtOnce(ctx, prefixed(paths.Offsets()), prefixed(paths.Epochs()))
-	if err != nil {
-		return err
-	}
-	g := keys.Parse(m.Root, f.Group, slices.Concat(found...))
+// offsetReads read a group's offsets in the registry, and their epochs.
+func (m *Migrator) offsetReads(group string) []registry.Op {
+	paths := m.Root.Group(group)
+	return []registry.Op{prefixed(paths.Offsets()), prefixed(paths.Epochs())}
+}
+
+// addOffsets adds a row for each offset among the keys of offsetReads.
+func (m *Migrator) addOffsets(f *Facts, kvs []registry.KV) {
+	g := keys.Parse(m.Root, f.Group, kvs)
 	f.withClients.Offsets, f.withClients.Epochs = g.Offsets, g.Epochs
 	for _, p := range g.Problems {
 		if p.Misnamed {
@@ -138,7 +150,6 @@ func (m *Migrator) readOffsets(ctx context.Context, f *Facts) error {
 	for _, k := range g.Empty {
 		f.Rows = append(f.Rows, Row{Partition: k.Partition, InRegistry: Value{Offset: offsets.None, Revision: k.ModRevision}, InTopic: none()})
 	}
-	return nil
 }
 
 // readAtOnce does up to registry.MaxTxnOps reads in one request, and so at one revision. It returns the keys of each.

@@ -44,7 +44,7 @@ func (c *counter) Commit(_ context.Context, _ string, writes []migrate.Write) ([
 }
 
 func TestTheMigrationOfAStoppedGroupTakesFewRequests(t *testing.T) {
-	for topics, most := range map[int]int{1: 37, 100: 37, 1000: 69} {
+	for topics, most := range map[int]int{1: 33, 100: 33, 1000: 65} {
 		w, m := still(t)
 		for i := range topics {
 			p := registry.Partition{Topic: fmt.Sprint("t", i), Home: 1}
