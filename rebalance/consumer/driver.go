@@ -53,6 +53,7 @@ type driver struct {
 	table    *table                                 // safe for concurrent use
 	topics   topicRecords                           // likewise
 	fetch    *fetcher                               // likewise
+	queued   startQueue                             // likewise
 	commits  *committer                             // likewise
 	turns    *scheduler                             // likewise
 	opener   *rawfetch.Opener                       // likewise
@@ -255,7 +256,7 @@ func (d *driver) Begin(list []*membership.Ownership) {
 		}
 		starts = append(starts, d.deliver(own))
 	}
-	d.work.Go(func() { d.start(starts) })
+	d.startSoon(starts)
 }
 
 // withoutLog reports whether the partition's topic has no log, for which the brokers would be

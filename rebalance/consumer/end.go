@@ -11,11 +11,8 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// endPause is how long WaitEnd waits between two looks, which keeps it off the path of each record. A look
-// visits each partition, and more partitions also take longer to read. So a fixed pause would cost their square.
-func endPause(partitions int) time.Duration {
-	return max(20*time.Millisecond, time.Duration(partitions)*20*time.Microsecond)
-}
+// endPoll is how often WaitEnd looks at most, which keeps it off the path of each record.
+const endPoll = 20 * time.Millisecond
 
 // WaitEnd waits until the consumer owns its whole share of the partitions and has consumed
 // each one to the end of its log. It asks for each end once, so it also returns while
@@ -27,7 +24,7 @@ func endPause(partitions int) time.Duration {
 // or if it is drained and no other member reads its topics. It returns [context.Canceled] if Run ends first.
 func (c *Consumer) WaitEnd(ctx context.Context) error {
 	ends := map[logVersion]int64{}
-	for partitions := 0; pause.Sleep(ctx, endPause(partitions)); {
+	for partitions := 0; pause.Sleep(ctx, max(endPoll, paceFor(partitions))); {
 		d := c.driver.Load()
 		if d == nil {
 			continue
