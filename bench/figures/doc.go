@@ -301,7 +301,7 @@
 //
 //	part             usual  what grows
 //	more-groups      100    stopped groups, each with an offset in each partition
-//	more-topics      100    topics of one partition, which all groups read
+//	more-topics      100    topics of two partitions, which all groups read
 //	more-partitions  990    the partitions of one topic
 //	more-members     10     the members of the running group, which share 200 partitions
 //
@@ -311,13 +311,14 @@
 //	go run ./figures -only growth -parts more-topics -usual 300 -steps 'consume|status'
 //
 //   - A step has four costs: the CPU time and the peak memory of its process, the daemon's CPU time, and the requests
-//     that the daemon and its etcd receive meanwhile. A ratio above 15 is marked. Less than 0.03 s or 10 requests count as that much.
-//   - The daemon's costs include its upkeep during the step, so a busy machine raises them. The page and /metrics
-//     have no process, and their memory is the daemon's VmRSS.
+//     that the daemon and its etcd receive meanwhile. A ratio above 15 is marked. Less than 0.05 s or 10 requests count as that much.
+//   - A step lasts until the daemon rests, but at most 3 s longer than its work. The daemon's costs include its upkeep in
+//     that time, so a busy machine raises them. The page and /metrics have no process, and their memory is the daemon's VmRSS.
 //   - The steps from status to the page look at a running group of consumers. /metrics is read three times, and
 //     each view of the page for 2 s after its first frame. offsets reset and offsets migrate take all stopped groups.
 //   - The members of a start share one process, and each has its own connection and a session of 60 s. A start
 //     or a join lasts until each partition has an owner. A join has only the process of the new member.
+//   - topics create lasts until the daemon has opened all logs.
 //   - muster run starts and stops a child for a tenth of the partitions, and its CPU time includes theirs.
 //   - The daemon of more-partitions needs a limit of 20,000 open files.
 //

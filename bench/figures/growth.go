@@ -45,7 +45,7 @@ func (b *bench) measureGrowth(ctx context.Context) error {
 	return b.runParts(ctx, "growth", growthParts)
 }
 
-// A size says how much an estate has of each thing. Its first topic has the partitions, and each other topic has one.
+// A size says how much an estate has of each thing. Its first topic has the partitions, and each other topic has two.
 type size struct{ groups, topics, partitions, members int }
 
 // A dimension is a thing of which an estate can have more.
@@ -123,7 +123,7 @@ type rise struct {
 // Smaller costs count as these in a ratio. The kernel counts a running process's time in hundredths of a second, and the
 // daemon sends a few requests of its own.
 const (
-	leastSeconds  = 0.03
+	leastSeconds  = 0.05
 	leastRequests = 10
 )
 

@@ -9,12 +9,16 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 const (
@@ -24,6 +28,8 @@ const (
 	pageTime = 2 * time.Second
 	// firstTopic has the partitions of an estate.
 	firstTopic = "first"
+	// otherPartitions is the size of each other topic. With one partition, a join would move all of them or none.
+	otherPartitions = 2
 )
 
 // A grownEstate is a daemon with stopped groups s0, s1, …, which have an offset in each partition. For a
@@ -51,7 +57,7 @@ func needed(s step) step {
 func (e *grownEstate) takeSteps(ctx context.Context) error {
 	others := map[string]int{}
 	for _, topic := range e.topicNames()[1:] {
-		others[topic] = 1
+		others[topic] = otherPartitions
 	}
 	records, offsets, backup := filepath.Join(e.dir, "records"), filepath.Join(e.dir, "offsets"), filepath.Join(e.dir, "backup")
 	err := errors.Join(createMany(ctx, e.daemons[0].kafka, others), os.WriteFile(records, keyedLines(200), 0o600), os.WriteFile(offsets, e.offsetLines(), 0o600))
@@ -59,7 +65,7 @@ func (e *grownEstate) takeSteps(ctx context.Context) error {
 		return err
 	}
 	err = e.measureAll(ctx,
-		needed(e.command("topics create", firstTopic, "--partitions", strconv.Itoa(e.partitions))),
+		needed(step{name: "topics create", do: e.createFirst}),
 		e.command("topics list"),
 		e.command("topics describe", firstTopic),
 		needed(step{name: "produce", do: func(ctx context.Context) (*process, error) { return e.produceFile(ctx, records) }}),
@@ -84,8 +90,8 @@ func (e *grownEstate) takeSteps(ctx context.Context) error {
 	return e.measureAll(ctx,
 		step{name: "run", do: e.runChildren},
 		e.command("offsets delete", "s0"),
-		e.command("topics delete", firstTopic),
 		e.command("registry restore", backup, "--registry-root", "/restored", "--data-dir", e.dir, "--wait", "0s"),
+		e.command("topics delete", firstTopic),
 	)
 }
 
@@ -136,7 +142,7 @@ func (e *grownEstate) topicNames() []string {
 	return names
 }
 
-func (e *grownEstate) allPartitions() int { return e.partitions + e.topics - 1 }
+func (e *grownEstate) allPartitions() int { return e.partitions + (e.topics-1)*otherPartitions }
 
 // offsetLines returns the offsets of the stopped groups, as muster offsets export writes them.
 func (e *grownEstate) offsetLines() (lines []byte) {
@@ -145,7 +151,9 @@ func (e *grownEstate) offsetLines() (lines []byte) {
 			lines = fmt.Appendf(lines, "/consumers/s%d/offsets/%s/1-%d:0\n", group, firstTopic, n)
 		}
 		for _, topic := range e.topicNames()[1:] {
-			lines = fmt.Appendf(lines, "/consumers/s%d/offsets/%s/1-0:0\n", group, topic)
+			for n := range otherPartitions {
+				lines = fmt.Appendf(lines, "/consumers/s%d/offsets/%s/1-%d:0\n", group, topic, n)
+			}
 		}
 	}
 	return lines
@@ -161,6 +169,7 @@ func (e *grownEstate) measureAll(ctx context.Context, steps ...step) (err error)
 			err = e.measure(ctx, s)
 		} else if s.needed {
 			_, err = s.do(ctx)
+			err = errors.Join(err, e.awaitRest(ctx))
 		}
 		if err != nil {
 			return fmt.Errorf("%s, with %+v: %w", s.name, e.size, err)
@@ -172,9 +181,12 @@ func (e *grownEstate) measureAll(ctx context.Context, steps ...step) (err error)
 // measure reads the daemon's time between the two looks at its metrics, which take time themselves.
 func (e *grownEstate) measure(ctx context.Context, s step) error {
 	requestsBefore, err1 := e.countRequests(ctx)
+	if err := forgetOwnPeak(); err != nil {
+		return err
+	}
 	cpuBefore, _, err2 := e.usage()
 	p, err3 := s.do(ctx)
-	if err := errors.Join(err1, err2, err3); err != nil {
+	if err := errors.Join(err1, err2, err3, e.awaitRest(ctx)); err != nil {
 		return err
 	}
 	cpuAfter, resident, err1 := e.usage()
@@ -186,6 +198,31 @@ func (e *grownEstate) measure(ctx context.Context, s step) error {
 	c.requests = requestsAfter - requestsBefore
 	e.costs = append(e.costs, c)
 	return errors.Join(err1, err2, err3)
+}
+
+// forgetOwnPeak keeps this program's memory out of the next child's peak. The two share their memory until
+// the child's exec, and the kernel counts that time too.
+func forgetOwnPeak() error {
+	debug.FreeOSMemory()
+	if err := os.WriteFile("/proc/self/clear_refs", []byte("5"), 0); err != nil {
+		return fmt.Errorf("reset the peak of the resident memory: %w", err)
+	}
+	return nil
+}
+
+// awaitRest waits until the daemon uses no more than a tenth of a core, so that the work that a step leaves
+// behind does not count for the next one. It gives up after 3 s, because running members may keep the daemon busy.
+func (e *grownEstate) awaitRest(ctx context.Context) error {
+	const look = 100 * time.Millisecond
+	for range 30 {
+		before, _, err1 := e.usage()
+		err2 := sleep(ctx, look)
+		after, _, err3 := e.usage()
+		if err := errors.Join(err1, err2, err3); err != nil || after-before <= look/10 {
+			return err
+		}
+	}
+	return nil
 }
 
 // usedSoFar returns the processor time and the peak memory of a child that runs or has ended.
@@ -222,6 +259,54 @@ func (e *grownEstate) command(name string, args ...string) step {
 		}
 		return p, err
 	}}
+}
+
+// createFirst lasts until the daemon has opened the topic's logs. The next steps would otherwise pay for that.
+func (e *grownEstate) createFirst(ctx context.Context) (*process, error) {
+	p, err := e.command("topics create", firstTopic, "--partitions", strconv.Itoa(e.partitions)).do(ctx)
+	if err != nil {
+		return nil, err
+	}
+	// Each look asks only for one log, which was closed at the look before, because a look at all costs the daemon time.
+	closed := []int32{0}
+	return p, until(ctx, 100*time.Millisecond, stepLimit, "the daemon opens all logs", func() (_ bool, err error) {
+		if closed, err = e.findClosed(ctx, closed[len(closed)-1:]); err != nil || len(closed) > 0 {
+			return false, err
+		}
+		all := make([]int32, e.partitions)
+		for n := range all {
+			all[n] = int32(n)
+		}
+		closed, err = e.findClosed(ctx, all)
+		return len(closed) == 0, err
+	})
+}
+
+// findClosed returns those partitions of the first topic whose end the daemon cannot tell yet.
+func (e *grownEstate) findClosed(ctx context.Context, partitions []int32) (closed []int32, _ error) {
+	topic := kmsg.ListOffsetsRequestTopic{Topic: firstTopic}
+	for _, n := range partitions {
+		topic.Partitions = append(topic.Partitions, kmsg.ListOffsetsRequestTopicPartition{Partition: n, CurrentLeaderEpoch: -1, Timestamp: -1})
+	}
+	req := kmsg.NewPtrListOffsetsRequest()
+	req.Topics = append(req.Topics, topic)
+	client, err := kgo.NewClient(kgo.SeedBrokers(e.daemons[0].kafka))
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	res, err := req.RequestWith(ctx, client.SeedBrokers()[0])
+	if err != nil {
+		return nil, fmt.Errorf("ask for the ends of the logs: %w", err)
+	}
+	for _, t := range res.Topics {
+		for _, p := range t.Partitions {
+			if p.ErrorCode != 0 {
+				closed = append(closed, p.Partition)
+			}
+		}
+	}
+	return closed, nil
 }
 
 func (e *grownEstate) produceFile(ctx context.Context, path string) (*process, error) {
