@@ -35,6 +35,10 @@ const (
 	marginShare  = 10
 	renewalShare = 3 // a renewal every third of the time to live: two may fail
 
+	// Renewals are sent at so many moments of their period, which the wall clock gives. A fleet's renewals
+	// then wake etcd together, and waking up costs it more than a renewal does.
+	renewalMoments = 4
+
 	// A session is stalled when half of the time to live has passed since the last answered
 	// renewal was sent. The next renewal goes out after a third, so its answer is late by then,
 	// but there is still time to act.
@@ -54,6 +58,7 @@ type renewalInput struct {
 	answered bool
 	ttl      time.Duration // the time to live in the answer, if answered is set
 	sentAt   time.Duration // when the answered renewal was sent
+	wall     time.Time     // the wall clock at the answer
 	late     bool          // the answer comes from a stream that has been replaced
 	broken   bool
 	jitter   float64 // from 0 to 1; shortens the pause after a broken stream by up to half
@@ -78,6 +83,15 @@ func newRenewal(sentAt, ttl time.Duration) *renewal {
 
 func margin(ttl time.Duration) time.Duration { return max(ttl/marginShare, minMargin) }
 
+// nextRenewal returns the last of the shared moments within one period of the answered renewal. So a
+// renewal moves only earlier, and only once: the period is a multiple of the distance between the moments.
+func (in renewalInput) nextRenewal(now time.Duration) time.Duration {
+	period := in.ttl / renewalShare
+	due := in.sentAt + period
+	wall := in.wall.Add(due - now)
+	return due - wall.Sub(wall.Truncate(period/renewalMoments))
+}
+
 // step applies an input at the time now and returns what to do. The zero input is a timer
 // tick.
 func (m *renewal) step(now time.Duration, in renewalInput) renewalAction {
@@ -99,7 +113,7 @@ func (m *renewal) step(now time.Duration, in renewalInput) renewalAction {
 		}
 		if !in.late {
 			m.waiting = false
-			m.nextSend = in.sentAt + in.ttl/renewalShare
+			m.nextSend = in.nextRenewal(now)
 			m.backoff = minReopenPause
 		}
 	case in.broken:

@@ -82,7 +82,11 @@ func (w *renewalWorld) send(healthy bool) {
 
 func (w *renewalWorld) step(in renewalInput, sentAt time.Duration, healthy bool) {
 	before := w.m.deadline
+	in.wall = time.Unix(1e9, 0).Add(w.now)
 	act := w.m.step(w.now, in)
+	if in.answered && !in.late && act.lost == nil && w.m.nextSend > sentAt+w.ttl/3 {
+		w.fail("the next renewal is put off to %s after the last", w.m.nextSend-sentAt)
+	}
 	if in.answered && in.ttl > 0 && act.lost == nil {
 		w.proven = max(w.proven, sentAt)
 		if !in.late {
@@ -235,5 +239,20 @@ func TestRenewalOutlivesTwoFailuresInARow(t *testing.T) {
 	m.step(now+time.Millisecond, renewalInput{answered: true, ttl: ttl, sentAt: now})
 	if want := now + ttl - margin(ttl); m.deadline != want {
 		t.Fatalf("deadline %s, want %s", m.deadline, want)
+	}
+}
+
+func TestRenewalsOfAFleetShareFewMoments(t *testing.T) {
+	moments := map[time.Duration]int{}
+	for seed := range uint64(200) {
+		w := newRenewalWorld(t, seed)
+		w.ttl = DefaultTTL
+		w.now += w.between(0, w.ttl)
+		w.m, w.proven, w.storeEnds = newRenewal(w.now, w.ttl), w.now, w.now+w.ttl
+		w.run(w.now+10*w.ttl, true)
+		moments[w.m.sentAt%(DefaultTTL/3)]++
+	}
+	if len(moments) != 4 {
+		t.Errorf("200 sessions renew at %d moments of a period, want 4", len(moments))
 	}
 }

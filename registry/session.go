@@ -303,7 +303,7 @@ func (s *Session) renew(m *renewal, d *streamDriver) error {
 				continue
 			}
 			a.stream.pending = false
-			in = renewalInput{answered: a.err == nil, ttl: a.ttl, sentAt: a.stream.sentAt, late: late, broken: a.err != nil, jitter: rand.Float64()}
+			in = renewalInput{answered: a.err == nil, ttl: a.ttl, sentAt: a.stream.sentAt, wall: time.Now(), late: late, broken: a.err != nil, jitter: rand.Float64()}
 			if a.err != nil {
 				s.log.Debug("keep-alive stream broke", "error", a.err)
 			}

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance"
+	"github.com/muster-io/muster/rebalance/internal/rawfetch"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
 )
@@ -303,7 +304,7 @@ type Consumer struct {
 	running  atomic.Bool
 	streams  map[streamID]*Stream
 	filtered bool
-	idleWait time.Duration // idleFetchWait, except in tests
+	idleWait time.Duration // rawfetch.IdleWait, except in tests
 	member   *membership.Membership
 	driver   atomic.Pointer[driver] // nil before Run
 
@@ -313,7 +314,7 @@ type Consumer struct {
 // New checks cfg and returns a consumer that has not joined the group yet. If h is nil, the
 // caller must read the records from [Consumer.Streams].
 func New(cfg Config, h Handler) (*Consumer, error) {
-	c := &Consumer{cfg: cfg, handler: h, idleWait: idleFetchWait}
+	c := &Consumer{cfg: cfg, handler: h, idleWait: rawfetch.IdleWait}
 	c.cfg.Logger, c.flushLog = logqueue.OrDefault(cfg.Logger)
 	c.catchPanics()
 	group, err := c.cfg.complete()

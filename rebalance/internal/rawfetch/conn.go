@@ -195,7 +195,11 @@ func (c *conn) Close() error {
 
 func (c *conn) SetDeadline(t time.Time) error { return c.setDeadline(net.Conn.SetDeadline, t) }
 
+// SetReadDeadline gives a fetch fetchGrace beyond the client's wait, in place of the client's own allowance.
 func (c *conn) SetReadDeadline(t time.Time) error {
+	if c.fetches.Load() && !t.IsZero() {
+		t = t.Add(fetchGrace - client.RetryLimit)
+	}
 	return c.setDeadline(net.Conn.SetReadDeadline, c.links.limitDeadline(c.broker, t))
 }
 

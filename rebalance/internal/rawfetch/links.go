@@ -22,6 +22,11 @@ import (
 // request on the connection of its fetches.
 
 const (
+	// IdleWait is how long a broker holds a long fetch.
+	IdleWait = 14 * time.Second
+	// fetchGrace is how long after that wait the response may come. The client would allow client.RetryLimit,
+	// and so notice a silent broker late. A daemon that stalls for longer loses its registration anyway.
+	fetchGrace = 6 * time.Second
 	// shortWait is how long a broker holds a short fetch.
 	shortWait = 100 * time.Millisecond
 	// The number of short fetches before a long one doubles between these bounds whenever a long
