@@ -199,9 +199,7 @@ func (t *Topic) supersede(ctx context.Context, partitions []registry.Partition, 
 func (t *Topic) readMigration(ctx context.Context, own Storage) (kvs []registry.KV, topicExists bool, err error) {
 	reads := []registry.Op{registry.Get(t.group.Migration())}
 	if own == InRegistry {
-		for _, key := range client.OffsetsTopicKeys(t.o.Root) {
-			reads = append(reads, registry.Get(key))
-		}
+		reads = append(reads, client.ReadOffsetsTopic(t.o.Root)...)
 	}
 	res, err := t.o.Store.Txn(ctx, registry.Txn{Then: reads})
 	if err != nil {

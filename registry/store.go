@@ -242,6 +242,7 @@ type Op struct {
 	Kind   OpKind
 	Key    string
 	Prefix bool // delete, get: all keys that begin with Key
+	Any    bool // get with Prefix: the store may return just one of the keys, without its value
 	Value  []byte
 	Lease  LeaseID
 	Txn    *Txn

@@ -35,6 +35,9 @@ type ViewOptions struct {
 	// View lists its keys in one request, without pages. While nothing changes, it asks for a progress
 	// report only after 12 s, and Stall counts from then on. Changes arrive as soon as in any View.
 	Quiet bool
+	// Neighbours has the indexes of prefixes that share one watch, which saves the store the others. It also
+	// sends the keys that lie between them, so those should seldom change. The narrowed prefix cannot be one.
+	Neighbours []int
 }
 
 // quietPause is how long a View with ViewOptions.Quiet asks nothing after it has heard from the store.
@@ -145,6 +148,9 @@ func OpenView(ctx context.Context, st Store, prefixes []string, o ViewOptions, o
 	v := &View{store: st, stream: RandomViewStream(), prefixes: prefixes, o: o, onChange: onChange, requests: make(chan viewRequest), ended: errViewClosed,
 		urged: make(chan struct{}, 1), awaited: map[chan struct{}]int64{},
 		stopped: make(chan struct{}), changed: make(chan struct{}, 1), trouble: make(chan struct{}, 1), watching: make(chan struct{})}
+	if slices.ContainsFunc(o.Neighbours, func(i int) bool { return i < 0 || i >= len(prefixes) || v.narrows(i) }) {
+		return nil, errors.New("open view: Neighbours needs the indexes of prefixes that are not narrowed")
+	}
 	if n := o.Narrow; n != nil {
 		if n.Prefix < 0 || n.Prefix >= len(prefixes) || len(prefixes) < 2 || n.Needs == nil {
 			return nil, errors.New("open view: Narrow needs a function, and the index of one of several prefixes")

@@ -48,7 +48,7 @@ type follower struct {
 }
 
 type partResponse struct {
-	part int
+	parts []int // the spans that the watch serves
 	WatchResponse
 	closed bool
 }
@@ -124,24 +124,38 @@ func (f *follower) watch(ctx context.Context) <-chan partResponse {
 	f.from = f.machine.revision + 1
 	f.mu.Unlock()
 	responses := make(chan partResponse)
+	start := func(parts []int, prefix string, hints WatchHints) {
+		hints.Stream, hints.Quiet = f.stream, f.o.Quiet
+		ch := f.store.Watch(ctx, prefix, f.from, hints)
+		f.work.Go(func() { pass(ctx, parts, ch, responses) })
+	}
+	var neighbours []int
+	var keys []string
 	for i, s := range f.spans {
-		ch := f.store.Watch(ctx, s.key, f.from, WatchHints{Stream: f.stream, Exact: s.exact, Quiet: f.o.Quiet})
-		f.work.Go(func() { pass(ctx, i, ch, responses) })
 		f.heardAt, f.silent[i] = append(f.heardAt, time.Duration(f.heard.Load())), true
+		if slices.Contains(f.o.Neighbours, s.prefix) {
+			neighbours, keys = append(neighbours, i), append(keys, s.key)
+		} else {
+			start([]int{i}, s.key, WatchHints{Exact: s.exact})
+		}
+	}
+	if len(keys) > 0 {
+		slices.Sort(keys)
+		start(neighbours, commonPrefix(keys), WatchHints{First: keys[0], End: PrefixEnd(keys[len(keys)-1])})
 	}
 	return responses
 }
 
 // pass forwards the responses of one watch, and then reports its end.
-func pass(ctx context.Context, part int, from <-chan WatchResponse, to chan<- partResponse) {
+func pass(ctx context.Context, parts []int, from <-chan WatchResponse, to chan<- partResponse) {
 	for r := range from {
 		select {
-		case to <- partResponse{part: part, WatchResponse: r}:
+		case to <- partResponse{parts: parts, WatchResponse: r}:
 		case <-ctx.Done():
 		}
 	}
 	select {
-	case to <- partResponse{part: part, closed: true}:
+	case to <- partResponse{parts: parts, closed: true}:
 	case <-ctx.Done():
 	}
 }
@@ -161,17 +175,22 @@ func (f *follower) ends(r partResponse) (remedy, error) {
 
 // take applies a response to the View. It reports whether keys of the narrowed prefix are missing.
 func (f *follower) take(r partResponse) (lacking bool) {
-	if keep := f.spans[r.part].keep; keep != nil {
-		r.Events = slices.DeleteFunc(slices.Clone(r.Events), func(e Event) bool { return !keep(e.Key) })
-	}
-	f.apply(func() []Event { return f.machine.step(r.part, r.WatchResponse) })
+	f.apply(func() (events []Event) {
+		for _, part := range r.parts {
+			events = append(events, f.machine.step(part, f.spans[part].share(r.WatchResponse))...)
+		}
+		return events
+	})
 	f.unanswered = f.unanswered && !r.Progress
-	f.heardAt[r.part], f.failure = f.store.Now(), nil
+	f.failure = nil
+	for _, part := range r.parts {
+		f.heardAt[part] = f.store.Now()
+		delete(f.silent, part)
+	}
 	f.noteHeard(slices.Min(f.heardAt)) // one watch that hangs must not hide behind the others
 	if !f.overdue() {
 		f.verdict = nil
 	}
-	delete(f.silent, r.part)
 	if len(f.silent) == 0 {
 		select {
 		case <-f.watching:

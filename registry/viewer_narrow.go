@@ -168,8 +168,7 @@ func (v *View) selectedSpans() []span {
 	}
 	var spans []span
 	for _, key := range keys {
-		// A store may ignore that the watch is exact.
-		spans = append(spans, span{prefix: i, key: key, exact: true, keep: func(other string) bool { return other == key }})
+		spans = append(spans, span{prefix: i, key: key, exact: true})
 	}
 	return spans
 }

@@ -186,6 +186,18 @@ func (v *View) spans() []span {
 	return spans
 }
 
+// share returns r with only the events that the View keeps of this span.
+func (s span) share(r WatchResponse) WatchResponse {
+	foreign := func(e Event) bool {
+		dropped := s.keep != nil && !s.keep(e.Key)
+		return dropped || !under(e.Key, s.key, !s.exact)
+	}
+	if slices.ContainsFunc(r.Events, foreign) {
+		r.Events = slices.DeleteFunc(slices.Clone(r.Events), foreign)
+	}
+	return r
+}
+
 // sparse reports whether the span may have keys that the View does not keep.
 func (s span) sparse() bool { return s.keep != nil && !s.exact }
 

@@ -18,18 +18,23 @@ type WatchHints struct {
 	Exact bool
 	// Omit declines the keys below this prefix.
 	Omit string
+	// First and End, if both are set, decline the keys before First, and those from End on.
+	First, End string
 	// Quiet says that the watch runs beside a session. The session's renewals reveal a node that has
 	// stopped, so the store need not keep probing the node for the sake of this watch.
 	Quiet bool
 }
 
-// JoinWatchHints returns all that the hints of one call say. Of two streams or omitted prefixes, the first counts.
+// JoinWatchHints returns all that the hints of one call say. Of two streams, omitted prefixes or ranges, the first counts.
 func JoinWatchHints(hints []WatchHints) (all WatchHints) {
 	for _, h := range hints {
 		all.Stream = cmp.Or(all.Stream, h.Stream)
 		all.NoPrevious = all.NoPrevious || h.NoPrevious
 		all.Exact = all.Exact || h.Exact
 		all.Omit = cmp.Or(all.Omit, h.Omit)
+		if all.End == "" {
+			all.First, all.End = h.First, h.End
+		}
 		all.Quiet = all.Quiet || h.Quiet
 	}
 	return all

@@ -323,9 +323,6 @@ func New(cfg Config, h Handler) (*Consumer, error) {
 	}
 	c.group = cfg.Root.Group(cfg.Group)
 	c.filtered = group.Subscription.Pattern != ""
-	group.Prepare = func(ctx context.Context, lease registry.LeaseID) error {
-		return c.driver.Load().prepare(ctx, lease)
-	}
 	group.Listener.Rebalanced = func(r rebalance.Rebalanced) {
 		c.driver.Load().rebalanced(r)
 		if f := c.cfg.Listener.Rebalanced; f != nil {

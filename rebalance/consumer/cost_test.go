@@ -28,12 +28,22 @@ type ledger struct {
 	requests map[string]int
 	open     map[string]int // connections, by address
 	most     int            // of those to one broker
+	fetches  []time.Time
+	silent   bool // the brokers get no further fetch
 }
 
 func (l *ledger) note(request string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.requests[request]++
+}
+
+// noteFetch reports whether the fetch reaches its broker.
+func (l *ledger) noteFetch() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.fetches = append(l.fetches, time.Now())
+	return !l.silent
 }
 
 func (l *ledger) Range(ctx context.Context, r registry.RangeRequest) (registry.RangeResult, error) {
@@ -83,6 +93,8 @@ type countedConn struct {
 func (c *countedConn) Write(request []byte) (int, error) {
 	if key := kmsg.Key(binary.BigEndian.Uint16(request[4:])); key != kmsg.Fetch {
 		c.ledger.note(key.Name())
+	} else if !c.ledger.noteFetch() {
+		return len(request), nil
 	}
 	return c.Conn.Write(request)
 }
@@ -160,11 +172,11 @@ func TestRequestsOfAStart(t *testing.T) {
 		prepare func(*bench)
 		want    map[string]int
 	}{
-		// One Range is that of tellCutover, which only a partition's very first owner sends.
-		"new group": {func(*bench) {}, map[string]int{"Range": 6, "Txn": 9, "Watch": 8,
+		// The transactions are the probe, the list, the registration, the claim, the read of the offsets, the dialer's
+		// check after the daemon's first answer, and the commit of the start.
+		"new group": {func(*bench) {}, map[string]int{"Txn": 7, "Watch": 6,
 			"connect": 1, "ApiVersions": 2, "Metadata": 2, "ListOffsets": 1, "OffsetForLeaderEpoch": 1}},
-		// One Txn is that of compareStores, which only the owner of a first partition sends.
-		"committed offsets": {committed, map[string]int{"Range": 5, "Txn": 8, "Watch": 8,
+		"committed offsets": {committed, map[string]int{"Txn": 6, "Watch": 6,
 			"connect": 1, "ApiVersions": 2, "Metadata": 2, "ListOffsets": 2, "OffsetForLeaderEpoch": 1}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -195,4 +207,26 @@ func TestConsumerKeepsOneConnectionToEachBroker(t *testing.T) {
 			l.wantOpen(t, 1)
 		})
 	}
+}
+
+func TestIdleConsumerFetchesSeldomAndNoticesASilentBrokerWithin20Seconds(t *testing.T) {
+	withLedger(t, 1, func(*bench) {}, func(t *testing.T, l *ledger, _ *Consumer) {
+		fetchesOfAMinute := func(silent bool) []time.Time {
+			l.mu.Lock()
+			l.fetches, l.silent = nil, silent
+			l.mu.Unlock()
+			time.Sleep(time.Minute)
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			l.silent = false
+			return l.fetches
+		}
+		if n := len(fetchesOfAMinute(false)); n > 5 {
+			t.Errorf("%d fetches in an idle minute", n)
+		}
+		// The client repeats the fetch on a new connection, after a pause of its own.
+		if sent := fetchesOfAMinute(true); len(sent) < 2 || sent[1].Sub(sent[0]) > 20*time.Second+maxRetryBackoff {
+			t.Errorf("a silent broker gets fetches at %v", sent)
+		}
+	})
 }

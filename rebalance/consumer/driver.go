@@ -46,10 +46,10 @@ type driver struct {
 	callAges sync.Map
 
 	view     atomic.Pointer[registry.Snapshot]      // the newest
-	requests atomic.Pointer[registry.View]          // nil before the first prepare
-	marks    atomic.Pointer[[]registry.KV]          // of lost logs, sorted; likewise
+	learning sync.Mutex                             // keeps learnRequests from applying an older view after a newer one
+	marks    atomic.Pointer[[]registry.KV]          // of lost logs, sorted; nil before the first view
 	tenure   atomic.Pointer[tenure]                 // the newest
-	prepared atomic.Int64                           // the lease that prepare has seen last
+	prepared atomic.Int64                           // the lease that Prepare has seen last
 	table    *table                                 // safe for concurrent use
 	topics   topicRecords                           // likewise
 	fetch    *fetcher                               // likewise
@@ -107,9 +107,6 @@ func (d *driver) close() {
 	// The fetcher may be waiting for a suspended request of the client, and so would the client's Close.
 	d.fetch.links.Resume()
 	d.work.Wait()
-	if v := d.requests.Load(); v != nil {
-		v.Close()
-	}
 	d.warnings.Flush()
 	d.fetch.close()
 	_ = d.storage.Close()
@@ -189,7 +186,7 @@ func (d *driver) Unfinished(p registry.Partition) (int64, bool) {
 // Narrow implements membership.NarrowWork.
 func (*driver) Narrow() {}
 
-// Snapshot tells the fetcher where the brokers are and what the topics are.
+// Snapshot takes the group's requests, and tells the fetcher where the brokers are and what the topics are.
 func (d *driver) Snapshot(s rebalance.Snapshot, view registry.Snapshot) {
 	if d.c.filtered && !d.partsChecked {
 		d.partsChecked = true
@@ -197,6 +194,7 @@ func (d *driver) Snapshot(s rebalance.Snapshot, view registry.Snapshot) {
 	}
 	d.group = s
 	d.view.Store(&view)
+	d.learnRequests()
 	d.fetch.seed(client.SeedsOf(d.parseBrokers(view.Under(membership.ViewBrokers))))
 	d.fetch.topics(s.Incarnations)
 	d.topics.keep(s.Incarnations)

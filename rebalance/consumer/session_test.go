@@ -5,7 +5,7 @@ import (
 	"errors"
 	"io"
 	"net"
-	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -18,11 +18,19 @@ import (
 	"github.com/muster-io/muster/registry/memory"
 )
 
-// gatedStore grants leases only while it is open, and counts the watches of the reset requests.
+// gatedStore grants leases only while it is open, and counts the streams that have a watch. Each view has its own.
 type gatedStore struct {
 	registry.Store
 	open    atomic.Bool
-	watches atomic.Int64
+	streams sync.Map // of each running watch of a view
+}
+
+func (s *gatedStore) views() int {
+	distinct := map[any]bool{}
+	for _, stream := range s.streams.Range {
+		distinct[stream] = true
+	}
+	return len(distinct)
 }
 
 func (s *gatedStore) Grant(ctx context.Context, ttl time.Duration) (registry.Lease, error) {
@@ -33,9 +41,9 @@ func (s *gatedStore) Grant(ctx context.Context, ttl time.Duration) (registry.Lea
 }
 
 func (s *gatedStore) Watch(ctx context.Context, prefix string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
-	if strings.HasPrefix(prefix, registry.Root("").Group("g").Resets()) {
-		s.watches.Add(1)
-		context.AfterFunc(ctx, func() { s.watches.Add(-1) })
+	if stream := registry.JoinWatchHints(hints).Stream; stream.OfView() {
+		s.streams.Store(&stream, stream)
+		context.AfterFunc(ctx, func() { s.streams.Delete(&stream) })
 	}
 	return s.Store.Watch(ctx, prefix, from, hints...)
 }
@@ -62,8 +70,9 @@ func TestConsumerAsksNothingWithoutASession(t *testing.T) {
 		go func() { ended <- c.Run(ctx) }()
 		expect := func(when string, asks bool) {
 			time.Sleep(time.Minute)
-			if n := dials.Swap(0); (n > 0) != asks || (st.watches.Load() > 0) != asks {
-				t.Errorf("%s: %d dials, %d watches", when, n, st.watches.Load())
+			// The one view is the membership's, which needs it before it asks for a lease.
+			if n := dials.Swap(0); (n > 0) != asks || st.views() != 1 {
+				t.Errorf("%s: %d dials, %d views", when, n, st.views())
 			}
 		}
 		expect("before the first session", false)

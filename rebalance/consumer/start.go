@@ -69,7 +69,9 @@ func (d *driver) startOnce(list []*delivery, reads *startReads) (again []*delive
 	if err != nil {
 		return list
 	}
-	d.compareStores(found)
+	if !reads.noOtherStore {
+		d.compareStores(found)
+	}
 	var fresh, old []*delivery
 	var positions []offsets.Fetched
 	for _, o := range list {
@@ -282,7 +284,7 @@ func (d *driver) startFresh(list []*delivery, reads *startReads) (again []*deliv
 			commit.Epoch, commit.TopicID = offsets.EpochOf(resolved[i].epoch), o.topicID()
 		}
 		commits = append(commits, commit)
-		if timestamps[i] == timestampEarliest {
+		if timestamps[i] == timestampEarliest && !reads.noCutover {
 			atLogStart = append(atLogStart, o.Partition)
 		}
 	}

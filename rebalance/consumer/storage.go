@@ -159,19 +159,19 @@ func (s *storage) pause(backoff *pause.Backoff) time.Duration {
 	return backoff.Next()
 }
 
-// prepare writes the StorageRecord before the consumer registers under lease. Unless the
+// prepare writes the StorageRecord to st before the consumer registers under lease. Unless the
 // stores are configured, it first reads the group's migration record.
-func (s *storage) prepare(ctx context.Context, lease registry.LeaseID) error {
+func (s *storage) prepare(ctx context.Context, st registry.Store, lease registry.LeaseID) error {
 	if !s.fixed {
 		if err := s.read(ctx); err != nil {
 			return err
 		}
 	}
-	return s.announce(ctx, lease)
+	return s.announce(ctx, st, lease)
 }
 
 // announce is prepare for a caller that has just read the migration record.
-func (s *storage) announce(ctx context.Context, lease registry.LeaseID) error {
+func (s *storage) announce(ctx context.Context, st registry.Store, lease registry.LeaseID) error {
 	select {
 	case s.telling <- struct{}{}:
 		defer func() { <-s.telling }()
@@ -195,7 +195,7 @@ func (s *storage) announce(ctx context.Context, lease registry.LeaseID) error {
 	}
 	// The committer does nothing while there is no lease, so wake it.
 	defer pause.Signal(s.changed)
-	return s.tell(ctx, lease, mode, obeyed, want)
+	return s.tell(ctx, st, lease, mode, obeyed, want)
 }
 
 // read loads the group's migration record.
@@ -214,25 +214,27 @@ func (s *storage) learn(kv *registry.KV, revision int64) {
 		return
 	}
 	w := wanted{mode: offsets.InRegistry, seen: revision}
+	var unreadable error
 	if kv != nil {
-		w.revision = kv.ModRevision
-		rec, err := registry.ParseMigration(*kv)
-		w.mode = offsets.Storage(rec.Phase)
-		if err != nil {
-			s.d.log.Warn("migration record is not readable", "error", err)
-			w.mode = ""
-		}
+		var rec registry.MigrationRecord
+		rec, unreadable = registry.ParseMigration(*kv)
+		w.mode, w.revision = offsets.Storage(rec.Phase), kv.ModRevision
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if revision < s.wanted.seen {
 		return
 	}
-	if w.mode == "" { // keep the current mode; at the start use both stores, so that no offset is missed
+	if unreadable != nil || w.mode == "" { // keep the current mode; at the start use both stores, so that no offset is missed
 		w.mode = cmp.Or(s.mode, offsets.InBoth)
 	}
+	if unreadable != nil && w.revision != s.wanted.revision {
+		s.d.log.Warn("migration record is not readable", "error", unreadable)
+	}
+	if w.mode != s.wanted.mode || w.revision != s.wanted.revision { // each join brings the record again
+		pause.Signal(s.changed)
+	}
 	s.wanted = w
-	pause.Signal(s.changed)
 }
 
 // forgetRevision makes learn accept a record of any revision.
@@ -254,7 +256,7 @@ var errRecordChanged = errors.New("the group's migration record has changed")
 
 // tell writes the consumer's StorageRecord, unless the migration record has changed. It
 // writes nothing if another process is registered under the consumer's id.
-func (s *storage) tell(ctx context.Context, lease registry.LeaseID, mode offsets.Storage, obeyed int64, want wanted) error {
+func (s *storage) tell(ctx context.Context, st registry.Store, lease registry.LeaseID, mode offsets.Storage, obeyed int64, want wanted) error {
 	group := s.d.c.group
 	rec := registry.StorageRecord{Version: 1, Offsets: string(mode), Follows: !s.fixed, Revision: obeyed, Time: strconv.FormatInt(time.Now().UnixMilli(), 10)}
 	if cfg := &s.d.c.cfg; !cfg.ManualCommit {
@@ -274,7 +276,7 @@ func (s *storage) tell(ctx context.Context, lease registry.LeaseID, mode offsets
 	if !s.fixed {
 		t.If = []registry.Cond{registry.ModifiedAt(group.Migration(), want.revision)}
 	}
-	res, err := s.d.store.Txn(ctx, t)
+	res, err := st.Txn(ctx, t)
 	switch {
 	case err != nil:
 		return fmt.Errorf("report the consumer's offset store: %w", err)
@@ -351,7 +353,7 @@ func (s *storage) step(mode, told, next offsets.Storage, obeyed int64, want want
 	if !same {
 		return true // follow reads the state again
 	}
-	err := s.tell(ctx, lease, next, obeyed, want)
+	err := s.tell(ctx, s.d.store, lease, next, obeyed, want)
 	if errors.Is(err, errRecordChanged) {
 		err = s.read(ctx)
 	} else if err == nil && next != mode {

@@ -22,6 +22,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/offsetstest"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -47,7 +48,7 @@ func withStores(t *testing.T, cfg Config, wrap func(registry.Store) registry.Sto
 
 func (b *twoStores) register() {
 	b.t.Helper()
-	b.must(b.d.storage.prepare(context.Background(), b.s.Lease()))
+	b.must(b.d.storage.prepare(context.Background(), b.d.store, b.s.Lease()))
 }
 
 // run starts what Run does, once the driver is registered.
@@ -55,7 +56,24 @@ func (b *twoStores) run() {
 	b.t.Helper()
 	b.register()
 	b.d.work.Go(b.d.commits.run)
-	b.must(b.d.loadRequests(b.d.ctx))
+	b.followRequests()
+}
+
+// followRequests does for the driver what the membership's view does.
+func (b *twoStores) followRequests() {
+	b.t.Helper()
+	g := b.d.c.group
+	prefixes := []string{membership.ViewIDs: g.IDs(), membership.ViewBrokers: "/none/", membership.ViewTopics: "/none/", membership.ViewTarget: "/none/",
+		membership.ViewMigration: g.Migration(), membership.ViewResets: g.Resets(), membership.ViewLostLogs: g.LostLogs()}
+	v, err := registry.OpenView(b.d.ctx, b.d.store, prefixes, registry.ViewOptions{Quiet: true}, func(s registry.Snapshot, _ []registry.Event) {
+		b.d.view.Store(&s)
+		b.d.learnRequests()
+	})
+	b.must(err)
+	b.d.work.Go(func() {
+		<-b.d.ctx.Done()
+		v.Close()
+	})
 }
 
 // begin owns a partition and starts it where it was committed, as start does.
@@ -454,7 +472,7 @@ func TestStorageIsToldBeforeTheRegistration(t *testing.T) {
 	var st *changing
 	withStores(t, Config{}, func(inner registry.Store) registry.Store { st = &changing{Store: inner}; return st }, func(t *testing.T, b *twoStores) {
 		st.before = func() { st.before = nil; b.migrate("dual") }
-		if err := b.d.storage.prepare(t.Context(), b.s.Lease()); !errors.Is(err, errRecordChanged) {
+		if err := b.d.storage.prepare(t.Context(), b.d.store, b.s.Lease()); !errors.Is(err, errRecordChanged) {
 			t.Errorf("told of a record that is no more: %v", err)
 		}
 		b.register()
@@ -477,7 +495,7 @@ func TestComesBackWhereTheGroupIs(t *testing.T) {
 			lease, err := b.st.Grant(t.Context(), time.Hour)
 			b.must(err)
 			rev := b.migrate(c.to)
-			b.must(b.d.storage.prepare(t.Context(), lease.ID))
+			b.must(b.d.storage.prepare(t.Context(), b.d.store, lease.ID))
 			kv, _, err := registry.GetKey(t.Context(), b.st, b.d.c.group.Storage("c"))
 			b.must(err)
 			rec, err := registry.ParseStorage(*kv)

@@ -2,6 +2,7 @@ package membership_test
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -24,6 +25,22 @@ func (s *clusterlessStore) Range(ctx context.Context, r registry.RangeRequest) (
 		return registry.RangeResult{}, registry.ErrPermission
 	}
 	return s.Store.Range(ctx, r)
+}
+
+func (s *clusterlessStore) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
+	if readsCluster(t) && !s.granted.Load() {
+		return registry.TxnResult{}, registry.ErrPermission
+	}
+	return s.Store.Txn(ctx, t)
+}
+
+func readsCluster(t registry.Txn) bool {
+	return slices.ContainsFunc(t.Then, func(op registry.Op) bool {
+		if op.Kind == registry.OpTxn {
+			return readsCluster(*op.Txn)
+		}
+		return strings.HasPrefix(op.Key, "/cluster/")
+	})
 }
 
 func TestMemberThatCannotSeeTheCutoverWaitsAndNamesTheRight(t *testing.T) {

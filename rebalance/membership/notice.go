@@ -82,6 +82,15 @@ func (v *View) clusterID(ctx context.Context, m *Membership) string {
 	return n.clusterID
 }
 
+// learnCluster takes an id that a member has read, unless one is known. It may be empty.
+func (n *notices) learnCluster(id string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.clusterID == "" {
+		n.clusterID = id
+	}
+}
+
 func (n *notices) close() {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -75,6 +75,12 @@ func WaitFor[T any](done <-chan T) Wait {
 	}
 }
 
+// PreparingWork is not for users. It is a Work with keys that others must find together with its registration.
+type PreparingWork interface {
+	// Prepare is Config.Prepare. It sends the one transaction that writes its keys to st, which may add the registration to it.
+	Prepare(ctx context.Context, st registry.Store, lease registry.LeaseID) error
+}
+
 // RequestingWork is not for users. It is a Work with requests of its own, which it ends while the member has no session.
 type RequestingWork interface {
 	// SessionLost is called after all ownerships of a session have ended.

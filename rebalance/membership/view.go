@@ -24,6 +24,11 @@ const (
 	ViewBrokers        // the live brokers
 	ViewTopics         // the records of the topics that are needed; see [View]
 	ViewTarget         // the group's target record, and its pauses and drains
+
+	// Only the View of a consumer, and a shared one, have these.
+	ViewMigration // the group's migration record
+	ViewResets    // its requests for resets
+	ViewLostLogs  // its marks of lost logs
 )
 
 // A View follows the keys that a group's members need: registrations, brokers, their topics and
@@ -72,19 +77,19 @@ type seat struct {
 }
 
 // OpenView opens a View of the group, which the caller must close. ctx bounds only the first
-// list of the keys. o.Listener and o.Narrow are ignored, and a nil o.Logger means the same as in [Config].
+// list of the keys. o.Listener, o.Narrow and o.Neighbours are ignored, and a nil o.Logger means the same as in [Config].
 func OpenView(ctx context.Context, st registry.Store, root registry.Root, group string, o registry.ViewOptions) (*View, error) {
 	if err := root.Check(ctx, st, o.Logger); err != nil {
 		return nil, err
 	}
-	return openView(ctx, st, root, group, o, registry.Selection{})
+	return openView(ctx, st, root, group, o, registry.Selection{}, true)
 }
 
 // everyTopic is the name of the filter that selects all topics.
 const everyTopic = "all"
 
-// openView is OpenView for a member that is yet to register for the given topics.
-func openView(ctx context.Context, st registry.Store, root registry.Root, group string, o registry.ViewOptions, topics registry.Selection) (*View, error) {
+// openView is OpenView for a member that is yet to register for the given topics, and that may be a consumer.
+func openView(ctx context.Context, st registry.Store, root registry.Root, group string, o registry.ViewOptions, topics registry.Selection, consumes bool) (*View, error) {
 	v := &View{root: root, group: root.Group(group), seats: map[*seat]struct{}{}}
 	o.Logger, v.flushLog = logqueue.OrDefault(o.Logger)
 	v.reader = rebalance.NewReader(root, v.group, "")
@@ -114,6 +119,12 @@ func openView(ctx context.Context, st registry.Store, root registry.Root, group 
 		o.Narrow = nil // one list is cheaper
 	}
 	prefixes := []string{ViewIDs: v.group.IDs(), ViewBrokers: root.Brokers(), ViewTopics: root.Topics(), ViewTarget: v.group.Target()}
+	o.Neighbours = nil
+	if consumes {
+		prefixes = append(prefixes, v.group.Migration(), v.group.Resets(), v.group.LostLogs())
+		// The offsets and owners, which change all the time, lie before the resets, and each join writes behind them.
+		o.Neighbours = []int{ViewIDs, ViewLostLogs, ViewMigration}
+	}
 	var err error
 	v.view, err = registry.OpenView(ctx, st, prefixes, o, func(registry.Snapshot, []registry.Event) {
 		v.tell(func(s *seat) chan struct{} { return s.changed })
@@ -140,6 +151,7 @@ func (m *Membership) takeSeat(ctx context.Context) ([]registry.KV, error) {
 		m.leaveSeat(s)
 		return nil, err
 	}
+	view.notices.learnCluster(m.probedCluster)
 	watcher := view.watcher(ctx, m)
 	seated := m.post(func() {
 		m.seat, m.deathwatch = s, watcher
@@ -166,7 +178,8 @@ func (m *Membership) findView(ctx context.Context) (*View, error) {
 	if shared := m.cfg.View; shared != nil {
 		return shared, shared.view.Include(ctx, topics)
 	}
-	return openView(ctx, m.store, m.cfg.Root, m.cfg.Group, registry.ViewOptions{Stall: m.cfg.SessionTimeout, Quiet: true, Logger: m.log}, topics)
+	_, consumes := m.work.(ReadingWork)
+	return openView(ctx, m.store, m.cfg.Root, m.cfg.Group, registry.ViewOptions{Stall: m.cfg.SessionTimeout, Quiet: true, Logger: m.log}, topics, consumes)
 }
 
 func (m *Membership) leaveSeat(s *seat) {
@@ -271,7 +284,7 @@ func (v *View) sit(id string) *seat {
 }
 
 // watchPatience bounds how long a member waits for its view before it registers. By then etcd
-// has brought a new watch up to date, even if it has not reported that. The view creates its four
+// has brought a new watch up to date, even if it has not reported that. The view creates its four or five
 // watches in turn, so the member adds the time of its list for each, up to maxWatchPatience in all.
 const watchPatience, maxWatchPatience = 110 * time.Millisecond, 750 * time.Millisecond
 

@@ -89,7 +89,7 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 		cfg.GRPCAdditionalServerOptions = append(cfg.GRPCAdditionalServerOptions,
 			grpc.ChainUnaryInterceptor(s.callers.interceptCall), grpc.ChainStreamInterceptor(s.callers.interceptStream))
 	}
-	cfg.GRPCAdditionalServerOptions = append(cfg.GRPCAdditionalServerOptions, grpc.ChainStreamInterceptor(s.confirmRenewals))
+	cfg.GRPCAdditionalServerOptions = append(cfg.GRPCAdditionalServerOptions, grpc.ChainStreamInterceptor(s.confirmRenewals), grpc.ChainUnaryInterceptor(s.answerHello))
 	var pages *pages
 	if o.limitsClients() {
 		pages = s.callers.takeOverPages(cfg)

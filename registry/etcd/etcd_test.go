@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -22,6 +23,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/storetest"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcdclient"
+	"github.com/muster-io/muster/registry/memory"
 )
 
 func put(t *testing.T, st registry.Store, key, value string) int64 {
@@ -553,4 +555,32 @@ func TestBackupAndRestore(t *testing.T) {
 	if _, err := restoretest.Unguarded(t.Context(), st, to, &file); !errors.Is(err, registry.ErrNotEmpty) {
 		t.Errorf("onto what is there: %v", err)
 	}
+}
+
+// A store may send all keys of the common prefix, and etcd sends those between the neighbours.
+func TestNeighboursShareAWatchAndKeepOnlyTheirKeys(t *testing.T) {
+	for name, inner := range map[string]registry.Store{"etcd": open(t), "memory": memory.New()} {
+		var watches atomic.Int64
+		st, p := watchCounter{inner, &watches}, storetest.Prefix(t)
+		v := openView(t, st, registry.ViewOptions{Neighbours: []int{0, 2}}, p+"d/", p+"x/", p+"b/")
+		for _, key := range []string{"a/1", "b/2", "c/3", "d/4", "e/5", "x/6"} {
+			put(t, st, p+key, "")
+		}
+		until(t, v, longEnough, shows("4= 6= 2="))
+		txn(t, st, registry.Delete(p+"b/2"), registry.Put(p+"c/7", nil, 0), registry.Put(p+"d/4", []byte("v"), 0))
+		until(t, v, longEnough, shows("4=v 6="))
+		if n := watches.Load(); n != 2 {
+			t.Errorf("%s: %d watches", name, n)
+		}
+	}
+}
+
+type watchCounter struct {
+	registry.Store
+	watches *atomic.Int64
+}
+
+func (c watchCounter) Watch(ctx context.Context, prefix string, from int64, hints ...registry.WatchHints) <-chan registry.WatchResponse {
+	c.watches.Add(1)
+	return c.Store.Watch(ctx, prefix, from, hints...)
 }

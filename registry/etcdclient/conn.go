@@ -132,6 +132,10 @@ func (c *conn) listMembers(ctx context.Context) (*answer, error) {
 	if res.Header == nil {
 		return nil, errIncomplete
 	}
+	return c.answerOf((*pb.MemberListResponse)(res)), nil
+}
+
+func (c *conn) answerOf(res *pb.MemberListResponse) *answer {
 	a := &answer{endpoint: c.endpoint, cluster: res.Header.ClusterId, member: res.Header.MemberId, term: res.Header.RaftTerm}
 	for _, m := range res.Members {
 		if m.Name != "" && !m.IsLearner { // without a name it has not started yet
@@ -140,5 +144,5 @@ func (c *conn) listMembers(ctx context.Context) (*answer, error) {
 			a.learners++
 		}
 	}
-	return a, nil
+	return a
 }

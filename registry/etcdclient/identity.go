@@ -38,9 +38,24 @@ type identity struct {
 
 func (i *identity) noteRange(req registry.RangeRequest, res registry.RangeResult) {
 	i.revision.Store(res.Revision)
-	whole := !req.Prefix && !req.KeysOnly && len(res.KVs) == 1
-	if whole && strings.HasSuffix(req.Key, registry.Root("").ClusterID()) {
-		i.key.Store(&registry.KV{Key: req.Key, Value: []byte(string(res.KVs[0].Value))})
+	if !req.Prefix && !req.KeysOnly {
+		i.noteKey(res.KVs)
+	}
+}
+
+func (i *identity) noteTxn(t registry.Txn, res registry.TxnResult) {
+	i.revision.Store(res.Revision)
+	for n, op := range t.Then {
+		if res.Succeeded && !op.Prefix {
+			i.noteKey(res.Items[n].KVs)
+		}
+	}
+}
+
+// noteKey takes the result of a read of one key.
+func (i *identity) noteKey(kvs []registry.KV) {
+	if len(kvs) == 1 && strings.HasSuffix(kvs[0].Key, registry.Root("").ClusterID()) {
+		i.key.Store(&registry.KV{Key: kvs[0].Key, Value: []byte(string(kvs[0].Value))})
 	}
 }
 

@@ -235,7 +235,7 @@ func (s *Store) findMember(ctx context.Context, cluster *answer, m member) (*con
 func (s *Store) dialStatus(ctx context.Context, endpoint string) (*conn, *pb.StatusResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.options.DialTimeout)
 	defer cancel()
-	c, err := s.options.connect(ctx, endpoint, s.secrets.Load(), attempt{func() {}, func() {}, func() {}})
+	c, _, err := s.options.connect(ctx, endpoint, s.secrets.Load(), attempt{func() {}, func() {}, func() {}})
 	if err != nil {
 		return nil, nil, err
 	}

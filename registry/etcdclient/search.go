@@ -302,9 +302,12 @@ func (o *search) firstAnswer(ctx context.Context, endpoint string, t trial, stal
 			greeted = false
 			silent.Reset(o.greetPatience())
 		}
-		c, err := o.connect(ctx, endpoint, o.secrets, tell)
+		c, a, err := o.connect(ctx, endpoint, o.secrets, tell)
+		if a != nil {
+			c.awaitConnected(ctx) // as in ask
+			return c, a, nil
+		}
 		if err == nil {
-			var a *answer
 			if c, a, err = askFirst(ctx, c, o.DialTimeout/2, stalled); !errors.Is(err, errCannotServe) {
 				return c, a, err
 			}
@@ -370,25 +373,26 @@ type attempt struct {
 	stalled func() // that member has no leader
 }
 
-// connect makes one attempt to reach an endpoint, logs in, and checks the member's version.
-func (o *Options) connect(ctx context.Context, endpoint string, secrets *tls.Config, tell attempt) (*conn, error) {
+// connect makes one attempt to reach an endpoint, logs in, and checks the member's version. The answer is
+// nil unless the member has already said that it can serve.
+func (o *Options) connect(ctx context.Context, endpoint string, secrets *tls.Config, tell attempt) (_ *conn, a *answer, _ error) {
 	c, err := o.prepare(endpoint, secrets, nil)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	defer context.AfterFunc(c.reached, tell.reached)()
 	if c.login != nil {
 		err = c.logInFirst(ctx, tell)
 	}
 	if err == nil {
-		err = c.checkVersion(ctx)
+		a, err = c.checkVersion(ctx)
 	}
 	if err != nil {
 		c.close()
-		return nil, err
+		return nil, nil, err
 	}
 	tell.greeted()
-	return c, nil
+	return c, a, nil
 }
 
 // logInFirst is logIn for a member of which nothing is known. A login waits for a connection and for a

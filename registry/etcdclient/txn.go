@@ -29,7 +29,7 @@ func (s *Store) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, er
 	}
 	result, err := s.checkedResult(ctx, sent, res)
 	if err == nil {
-		s.conns.identity.revision.Store(result.Revision)
+		s.conns.identity.noteTxn(sent, result)
 	}
 	if err == nil && wrapped {
 		if !result.Succeeded { // the wrapper has no conditions
@@ -98,7 +98,11 @@ func operations(ops []registry.Op) []*pb.RequestOp {
 		case registry.OpDelete:
 			list[i].Request = &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: key, RangeEnd: end}}
 		case registry.OpGet:
-			list[i].Request = &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: key, RangeEnd: end}}
+			get := &pb.RangeRequest{Key: key, RangeEnd: end}
+			if op.Any {
+				get.Limit, get.KeysOnly = 1, true
+			}
+			list[i].Request = &pb.RequestOp_RequestRange{RequestRange: get}
 		case registry.OpTxn:
 			list[i].Request = &pb.RequestOp_RequestTxn{RequestTxn: txnRequest(*op.Txn)}
 		default:

@@ -38,6 +38,8 @@ func (s *Store) Watch(ctx context.Context, prefix string, from int64, hints ...r
 	switch {
 	case h.Exact:
 		return s.watchRange(ctx, prefix, "", from, h)
+	case h.First != "" && h.End != "":
+		return s.watchRange(ctx, max(prefix, h.First), min(registry.PrefixEnd(prefix), h.End), from, h)
 	case len(h.Omit) > len(prefix) && strings.HasPrefix(h.Omit, prefix):
 		return s.watchAround(ctx, prefix, from, h)
 	}

@@ -113,6 +113,11 @@ func checkUnannounced(ctx context.Context, st registry.Store, root registry.Root
 	return nil
 }
 
+// ReadBegun returns a read that finds no key if the cluster has never had a cut-over. ReadToStart then has nothing to say.
+func ReadBegun(root registry.Root) registry.Op {
+	return registry.Op{Kind: registry.OpGet, Key: In(root).Prefix(), Prefix: true, Any: true}
+}
+
 // readGroup is like ReadGroup, but a missing permission is an error. begun reports whether the cluster has ever had a cut-over.
 func readGroup(ctx context.Context, st registry.Store, root registry.Root, group string) (_ *Group, begun bool, _ error) {
 	paths := In(root)

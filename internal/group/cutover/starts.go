@@ -29,6 +29,11 @@ type Start struct {
 // Starts returns the prefix of the keys that store a group's Starts.
 func (p Paths) Starts(group string) string { return p.ofGroup(DirStarts, group) + "/" }
 
+// ReadRecord returns the read of the group's record, without which NoteStarts writes nothing.
+func ReadRecord(root registry.Root, group string) registry.Op {
+	return registry.Get(In(root).Record(group))
+}
+
 // NoteStarts stores a Start for each of the partitions. It writes nothing for a group that is in no cut-over.
 func NoteStarts(ctx context.Context, st registry.Store, root registry.Root, group string, partitions []registry.Partition, now time.Time) error {
 	p := In(root)

@@ -44,16 +44,32 @@ func newStage(t *testing.T) *stage {
 	return s
 }
 
-func (s *stage) Range(ctx context.Context, r registry.RangeRequest) (registry.RangeResult, error) {
+func (s *stage) beginRead(ctx context.Context) error {
 	s.reads.Add(1)
 	if s.away.Load() {
 		<-ctx.Done()
-		return registry.RangeResult{}, ctx.Err()
+		return ctx.Err()
 	}
 	if s.slow.Load() {
 		time.Sleep(3 * readPatience)
 	}
+	return nil
+}
+
+func (s *stage) Range(ctx context.Context, r registry.RangeRequest) (registry.RangeResult, error) {
+	if err := s.beginRead(ctx); err != nil {
+		return registry.RangeResult{}, err
+	}
 	return s.Store.Range(ctx, r)
+}
+
+func (s *stage) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
+	if t.Then[0].Kind == registry.OpGet {
+		if err := s.beginRead(ctx); err != nil {
+			return registry.TxnResult{}, err
+		}
+	}
+	return s.Store.Txn(ctx, t)
 }
 
 func (s *stage) must(err error) {
@@ -411,7 +427,7 @@ func TestOtherClusterIsNotForgottenAfterATimeout(t *testing.T) {
 	}
 }
 
-func TestClusterIDIsReadOnceForARegistration(t *testing.T) {
+func TestClusterIDComesWithTheRegistrations(t *testing.T) {
 	s, root := newStage(t), registry.Root("")
 	d := NewDialer(s, root).directory
 	value, err := registry.Encode(registry.BrokerRecord{Version: 1, Host: "127.0.0.1", Port: 1})
@@ -422,13 +438,11 @@ func TestClusterIDIsReadOnceForARegistration(t *testing.T) {
 		s.must(err)
 		_, err = s.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Put(root.Broker(1), value, lease.ID)}})
 		s.must(err)
-		for _, want := range []int64{2, 1} {
-			l, err := d.readListing()
-			s.must(err)
-			d.applyListing(l)
-			if n := s.reads.Swap(0); n != want || d.clusterID != id {
-				t.Errorf("cluster %q after %d reads, want %q after %d", d.clusterID, n, id, want)
-			}
+		l, err := d.readListing()
+		s.must(err)
+		d.applyListing(l)
+		if n := s.reads.Swap(0); n != 1 || d.clusterID != id {
+			t.Errorf("cluster %q after %d reads, want %q after 1", d.clusterID, n, id)
 		}
 	}
 }

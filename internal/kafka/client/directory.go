@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/group/ride"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -32,14 +33,13 @@ type directory struct {
 
 	mu sync.Mutex
 	// A daemon stays when its record is gone, because it may only have lost its session.
-	daemons    map[int32]daemon
-	clusterID  string
-	identified map[int32]daemon // the registrations when clusterID was read
-	key        *access.Key      // the last that was read
-	denied     bool             // the process may not read the key
-	unlisted   bool             // the process may not list the daemons
-	foreign    map[string]error // by advertised address; see OtherCluster
-	asked      map[string]int   // by address that was dialed without a route: the read that tells whose it is
+	daemons   map[int32]daemon
+	clusterID string
+	key       *access.Key      // the last that was read
+	denied    bool             // the process may not read the key
+	unlisted  bool             // the process may not list the daemons
+	foreign   map[string]error // by advertised address; see OtherCluster
+	asked     map[string]int   // by address that was dialed without a route: the read that tells whose it is
 
 	// Reads are numbered from 1.
 	begun, applied int
@@ -207,16 +207,69 @@ type listing struct {
 	denied    bool
 }
 
+// listingReads returns the reads of the daemons' records and of the cluster id.
+func (d *directory) listingReads() (brokers, id registry.Op) {
+	return registry.Op{Kind: registry.OpGet, Key: d.root.Brokers(), Prefix: true}, registry.Get(d.root.ClusterID())
+}
+
 func (d *directory) readListing() (listing, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), readLimit)
 	defer cancel()
-	l := listing{daemons: map[int32]daemon{}}
-	kvs, _, err := registry.List(ctx, d.store, d.root.Brokers(), 0)
+	brokers, id := d.listingReads()
+	st := ride.Along(d.store, id)
+	res, err := st.Txn(ctx, registry.Txn{Then: []registry.Op{brokers}})
 	if err != nil {
-		return l, err
+		return listing{}, err
 	}
+	return d.completeListing(ctx, res.Items[0].KVs, st)
+}
+
+// ListAlong returns a Store for a transaction that comes just before the first dial of d. That transaction
+// also reads how to reach the daemons, so that the dial need not.
+func ListAlong(d Dialer, st registry.Store) registry.Store {
+	if d.directory == nil {
+		return st
+	}
+	return firstListing{st, d.directory}
+}
+
+type firstListing struct {
+	registry.Store
+	directory *directory
+}
+
+func (f firstListing) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
+	d := f.directory
+	d.mu.Lock()
+	unused := d.isUnused()
+	d.mu.Unlock()
+	if !unused {
+		return f.Store.Txn(ctx, t)
+	}
+	brokers, id := d.listingReads()
+	st := ride.Along(f.Store, brokers, id)
+	res, err := st.Txn(ctx, t)
+	if !st.Result.Succeeded {
+		return res, err
+	}
+	found, failed := d.completeListing(ctx, st.Result.Items[0].KVs, st)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if failed == nil && d.isUnused() { // otherwise the dial makes its own read
+		d.begun, d.beganAt = 1, time.Now()
+		d.applyListing(found)
+	}
+	return res, nil
+}
+
+// isUnused reports whether no dial has begun a read, or waits for a later one. The caller holds d.mu.
+func (d *directory) isUnused() bool { return d.begun == 0 && d.wanted == 0 }
+
+// completeListing adds to the daemons' records what they need. st may have read the cluster id already.
+func (d *directory) completeListing(ctx context.Context, records []registry.KV, st *ride.Store) (listing, error) {
+	l := listing{daemons: map[int32]daemon{}}
 	keyed, needID := false, false
-	for _, kv := range kvs {
+	for _, kv := range records {
 		if id, rec, err := d.root.ParseBroker(kv); err == nil { // Seeds reports the others
 			l.daemons[id] = daemon{address: rec.Address(), inner: rec.Inner, keyed: rec.Keyed, revision: kv.ModRevision, lease: kv.Lease}
 			keyed = keyed || rec.Keyed
@@ -232,8 +285,8 @@ func (d *directory) readListing() (listing, error) {
 			return l, err
 		}
 	}
-	if (needID || l.denied) && !d.knowsClusterOf(l.daemons) {
-		kv, _, err := registry.GetKey(ctx, d.store, d.root.ClusterID())
+	if needID || l.denied {
+		kv, err := st.GetKey(ctx, d.root.ClusterID())
 		if kv != nil {
 			l.clusterID = string(kv.Value)
 		} else if err != nil && !errors.Is(err, registry.ErrPermission) {
@@ -243,25 +296,9 @@ func (d *directory) readListing() (listing, error) {
 	return l, nil
 }
 
-// knowsClusterOf reports whether the cluster id was read under the same registrations. A daemon
-// keeps its cluster for as long as its lease, so the id need not be read again.
-func (d *directory) knowsClusterOf(daemons map[int32]daemon) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for id, b := range daemons {
-		if was := d.identified[id]; b.lease == 0 || b.lease != was.lease || b.revision != was.revision {
-			return false
-		}
-	}
-	return true
-}
-
 // applyListing takes the result of the read under way. The caller holds d.mu.
 func (d *directory) applyListing(l listing) {
 	d.applied, d.clusterID = d.begun, cmp.Or(l.clusterID, d.clusterID)
-	if l.clusterID != "" {
-		d.identified = l.daemons
-	}
 	if l.key != nil || l.denied {
 		d.key, d.denied = l.key, l.denied
 	}

@@ -40,6 +40,14 @@ func HasOffsetsTopic(ctx context.Context, st registry.Store, root registry.Root)
 	return false, nil
 }
 
+// ReadOffsetsTopic returns the reads of OffsetsTopicKeys.
+func ReadOffsetsTopic(root registry.Root) (reads []registry.Op) {
+	for _, key := range OffsetsTopicKeys(root) {
+		reads = append(reads, registry.Get(key))
+	}
+	return reads
+}
+
 // OffsetsTopicKeys returns the keys of which one must exist for HasOffsetsTopic.
 func OffsetsTopicKeys(root registry.Root) []string {
 	return []string{root.Topic(OffsetsTopic), root.Kafka()}

@@ -24,6 +24,7 @@ type Answer struct {
 	IDs          []registry.KV // the group's registrations, which the machine may reorder
 	Lease        registry.LeaseID
 	Registration registry.Registration
+	NoCutover    bool // the registration's own transaction has found that the cluster has never had a cut-over
 	InZooKeeper  bool // the old ZooKeeper has the group
 }
 
@@ -87,7 +88,7 @@ const (
 	ReloadView
 	// OpenSession needs Lease.
 	OpenSession
-	// Register is registry.Register. It needs Registration.
+	// Register is registry.Register. It needs Registration, and may have NoCutover.
 	Register
 	// TakePlace is idkey.Key.TakePlace.
 	TakePlace

@@ -168,7 +168,7 @@ func (d *driver) randomAnswer(r *rand.Rand) Answer {
 	case n < 12:
 		return Answer{Err: registry.ErrSlow}
 	case d.request.Call != Register || n > 60:
-		return Answer{InZooKeeper: n < 20}
+		return Answer{InZooKeeper: n < 20, NoCutover: n > 80}
 	}
 	return []Answer{
 		{Err: &registry.HeldError{KV: foreignKey(""), Left: time.Second}},

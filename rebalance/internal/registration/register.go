@@ -51,9 +51,12 @@ func (m *Machine) registerAnswered(a Answer) {
 	default:
 		m.hadID = true
 		m.attempt.written, m.pause = a.Registration, 0
-		if a.Registration.Revision == m.session.entered {
+		switch {
+		case a.Registration.Revision == m.session.entered:
 			m.become(CorrectingView) // the key was never gone, and the view would ask again at once
-		} else {
+		case a.NoCutover:
+			m.enter()
+		default:
 			m.become(AwaitingCutover)
 		}
 	}
