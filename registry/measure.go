@@ -51,6 +51,10 @@ func (m *measured) Now() time.Duration { return m.store.Now() }
 
 func (m *measured) RoundTrip() time.Duration { return m.store.RoundTrip() }
 
+func (m *measured) AwaitTurn(ctx context.Context, group string) (end func(), _ error) {
+	return m.store.AwaitTurn(ctx, group)
+}
+
 func (m *measured) ChecksLeases(ctx context.Context, keys int) bool {
 	return m.store.ChecksLeases(ctx, keys)
 }

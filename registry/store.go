@@ -75,6 +75,11 @@ type Store interface {
 	// unknown. It tells a distant store from a busy one.
 	RoundTrip() time.Duration
 
+	// AwaitTurn is for a member that is about to join its group, and has found the store slow. It waits until the store has
+	// room for that, and returns the function to call once the member has registered. A store without a queue
+	// returns [errors.ErrUnsupported] at once.
+	AwaitTurn(ctx context.Context, group string) (end func(), _ error)
+
 	// ChecksLeases reports whether a put with a lease makes the store check each key of that lease, as etcd does
 	// for a user without the role root. The caller is about to have so many keys on one lease.
 	ChecksLeases(ctx context.Context, keys int) bool

@@ -12,9 +12,9 @@ import (
 	"time"
 )
 
-// The daemons are throttled until the floor's start takes between these numbers of seconds. That is the
-// edge of the cliff: with a faster start, even members that stampede keep their sessions.
-const floorLeast, floorMost = 4.5, 5.0
+// The daemons are throttled until the floor's start takes between these numbers of seconds. That is near the
+// edge of the cliff: with a much faster start, even members that stampede keep their sessions.
+const floorLeast, floorMost = 3.8, 4.2
 
 // fleetOptions are the flags of the parts that measure fleets. An empty or zero one leaves the choice to the part.
 type fleetOptions struct {
@@ -55,6 +55,7 @@ type fleetPlan struct {
 	members, bystanders int
 	cores               float64            // as in -cores
 	ofFloor             map[string]float64 // the targets for multiples of the floor, by kind and figure
+	ofBaseline          map[string]float64 // those for shares of the baseline's processor time
 	targets             map[string]float64 // those for the figures themselves
 }
 
@@ -76,12 +77,13 @@ func (b *bench) measureFleets(ctx context.Context) (err error) {
 			bystanders: 20,
 			cores:      b.fleets.cores,
 			ofFloor: map[string]float64{
-				"worker, start: " + untilAllWork:   6,
-				"consumer, start: " + untilAllWork: 12,
+				"worker, start: " + untilAllWork:   5,
+				"consumer, start: " + untilAllWork: 9,
 				"worker, return: " + untilAllWork:  6,
 				"worker, idle: " + requestsOfOne:   1.7,
 				"consumer, idle: " + requestsOfOne: 6,
 			},
+			ofBaseline: map[string]float64{"consumer, start: " + cpuOfARush: 0.75, "consumer, idle: " + cpuWhenIdle: 0.7},
 		}))
 	}
 	return err
@@ -98,7 +100,7 @@ func (b *bench) measureSmallFleets(ctx context.Context) (err error) {
 			ofFloor:   map[string]float64{"worker, start: " + requestsOfOne: 5, "worker, return: " + requestsOfOne: 5},
 		}
 		if cluster == "one" { // a consumer asks each daemon about its own partitions
-			plan.targets = map[string]float64{"consumer, start: " + requestsOfOne: 42}
+			plan.targets = map[string]float64{"consumer, start: " + requestsOfOne: 24}
 		}
 		err = errors.Join(err, b.runPlan(ctx, plan))
 	}
@@ -234,6 +236,14 @@ func (b *bench) addFleetFigures(plan fleetPlan, who string, results map[string][
 		if theirs, ok := sameOf(who + baselineLabel); ok && r.scenario == "leader" && r.unit == "sessions" {
 			f.Target = nil
 			b.figure("scale", plan.name(name+", beyond the baseline's"), r.unit).target(0).add(r.value - theirs)
+		}
+		isCPU := r.name == cpuOfARush || r.name == cpuWhenIdle
+		if theirs, ok := sameOf(who + baselineLabel); ok && isCPU && theirs > 0 {
+			f := b.figure("scale", plan.name(name+", of the baseline's"), "times")
+			f.add(r.value / theirs)
+			if most, ok := plan.ofBaseline[name]; ok {
+				f.target(most)
+			}
 		}
 		compared := who != "floor" && (r.name == untilAllWork || r.name == requestsOfOne)
 		if floor, ok := sameOf("floor"); ok && compared && floor > 0 {

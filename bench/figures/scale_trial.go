@@ -26,6 +26,10 @@ const (
 	untilAllWork  = "until all work"
 	requestsOfOne = "a member's requests"
 
+	// These are also given as shares of the baseline's.
+	cpuOfARush  = "the daemons' CPU"
+	cpuWhenIdle = "all daemons' CPU"
+
 	refusedConnections = "refused Kafka connections"
 )
 
@@ -256,7 +260,7 @@ func (t *trial) measureRush(ctx context.Context, before census, begin func() err
 	} else {
 		t.note(untilAllWork, "s", time.Since(began).Seconds())
 	}
-	t.note("the daemons' CPU", "s", (cpuAfter - cpuBefore).Seconds())
+	t.note(cpuOfARush, "s", (cpuAfter - cpuBefore).Seconds())
 	err = sleep(ctx, lastRequests)
 	requests := t.fleet.count().Requests
 	if t.bystanders > 0 && missing == 0 { // a renewal that the crowd has held up costs its session only later
@@ -295,7 +299,7 @@ func (t *trial) measureIdle(ctx context.Context) error {
 	}
 	t.noteRequests(before, after, "1/s", after.at.Sub(before.at).Seconds())
 	cores, nodes := (cpuAfter-cpuBefore).Seconds()/quiet.Seconds(), float64(len(t.site.daemons))
-	t.note("all daemons' CPU", "cores", cores)
+	t.note(cpuWhenIdle, "cores", cores)
 	t.note("all daemons' CPU for 1,000 members", "cores", 1000*cores/float64(t.members+t.bystanders))
 	t.note("a daemon's memory", "MiB", mib/nodes)
 	t.note("a daemon's memory for each member", "KiB", 1024*(mib-t.emptyMiB)/nodes/float64(t.members))

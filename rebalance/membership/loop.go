@@ -19,6 +19,9 @@ func (m *Membership) close() {
 		o.cancel() // or close would wait for a Drain in progress
 	}
 	m.tasks.Wait()
+	if m.endTurn != nil { // the turn may have come just as the member stopped
+		m.endTurn()
+	}
 	if m.seat != nil {
 		m.leaveSeat(m.seat)
 	}

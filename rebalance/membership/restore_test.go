@@ -2,6 +2,7 @@ package membership_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -66,6 +67,10 @@ func (r *replaceable) Range(ctx context.Context, q registry.RangeRequest) (regis
 }
 
 func (r *replaceable) RoundTrip() time.Duration { return 0 }
+
+func (r *replaceable) AwaitTurn(context.Context, string) (func(), error) {
+	return nil, errors.ErrUnsupported
+}
 
 func (r *replaceable) ChecksLeases(context.Context, int) bool { return false }
 

@@ -191,6 +191,8 @@ func (link) WatchKey(context.Context, string, int64, ...registry.WatchHints) <-c
 
 func (link) RoundTrip() time.Duration { return 0 }
 
+func (link) AwaitTurn(context.Context, string) (func(), error) { return nil, errors.ErrUnsupported }
+
 func (link) ChecksLeases(context.Context, int) bool { return false }
 
 func (link) RequestProgress(context.Context, ...registry.WatchStream) error { return nil }

@@ -87,6 +87,8 @@ func (p *process) send(t *task, r registration.Request) {
 	switch r.Call {
 	case registration.Probe:
 		a.Key, a.Err = admission.CheckMember(ctx, p.link, w.root, "g", p.id)
+	case registration.Queue:
+		_, a.Err = p.link.AwaitTurn(ctx, "g")
 	case registration.RevokeFormer, registration.Close:
 		a.Err = p.former.close()
 	case registration.OpenSession:

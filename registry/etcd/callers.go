@@ -26,6 +26,7 @@ import (
 	"github.com/muster-io/muster/internal/base/pemfile"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/internal/extension"
 )
 
 // callers limits what viewers and the holders of profiles do at the client port. It denies what it does not know.
@@ -123,6 +124,9 @@ func (c caller) check(req any) error {
 		allowed = true
 	case method:
 		allowed = req == pb.Watch_Watch_FullMethodName || req == pb.Lease_LeaseKeepAlive_FullMethodName || req == healthpb.Health_Watch_FullMethodName
+		if req == extension.QueueMethod { // whoever may wait in it may also delay the others
+			allowed = !c.IsViewer() && !c.Agent
+		}
 	case *pb.RangeRequest:
 		allowed = req.GetSortTarget() != pb.RangeRequest_VALUE
 	case *pb.AlarmRequest:

@@ -27,6 +27,7 @@ import (
 	"github.com/muster-io/muster/internal/base/forksafe"
 	"github.com/muster-io/muster/internal/base/logqueue"
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/registry/etcd/internal/joinqueue"
 	"github.com/muster-io/muster/registry/etcdclient"
 )
 
@@ -51,6 +52,7 @@ type Server struct {
 	connections  connections
 	files        *tlsFiles // nil without TLS
 	callers      callers
+	joins        joins
 
 	mu   sync.Mutex
 	apis []*grpc.Server // what clients speak to, one a listener
@@ -94,7 +96,9 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 	if o.limitsClients() {
 		pages = s.callers.takeOverPages(cfg)
 	}
+	s.joins = joins{began: time.Now(), queue: joinqueue.New[chan struct{}]()}
 	cfg.ServiceRegister = func(api *grpc.Server) {
+		s.registerQueue(api)
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.apis = append(s.apis, api)

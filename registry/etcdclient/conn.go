@@ -26,6 +26,7 @@ type conn struct {
 	isMember    atomic.Bool   // checkMember has passed
 	greeted     atomic.Int64  // the revision that checkMember has seen
 	raftTerm    atomic.Uint64 // in the answer to the latest question
+	noQueue     atomic.Bool   // the member has no queue for joins
 	renewals    pendingRenewals
 	unconfirmed atomic.Bool     // the latest renewal needed a quorum read of ours
 	ctx         context.Context // for streams: ends when the Store turns away

@@ -2,6 +2,7 @@ package memory
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -115,6 +116,9 @@ func (s *Store) Remaining(ctx context.Context, id registry.LeaseID) (left time.D
 	})
 	return left, err
 }
+
+// AwaitTurn implements registry.Store.
+func (s *Store) AwaitTurn(context.Context, string) (func(), error) { return nil, errors.ErrUnsupported }
 
 // ChecksLeases implements registry.Store.
 func (s *Store) ChecksLeases(context.Context, int) bool { return false }

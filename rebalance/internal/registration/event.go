@@ -80,6 +80,8 @@ type Call int
 const (
 	// Probe reads, in one linearizable request, whether the group admits the member. It needs Key and RoundTrip.
 	Probe Call = iota + 1
+	// Queue is registry.Store.AwaitTurn. After a success, the turn lasts until [EndTurn].
+	Queue
 	// OpenView opens the view, and reports it as [Seen]. It needs IDs.
 	OpenView
 	// RevokeFormer writes the departure entry of the ended session, and revokes its lease.
@@ -137,6 +139,9 @@ type EndSession struct {
 	Departure string
 }
 
+// EndTurn tells the driver to end the turn that a Queue has begun.
+type EndTurn struct{}
+
 // ReplaceMember tells the driver to go on with a new rebalance.Member, because one that has left cannot join again.
 type ReplaceMember struct{}
 
@@ -155,6 +160,7 @@ func (Cancel) action()        {}
 func (Enter) action()         {}
 func (ReleaseAll) action()    {}
 func (EndSession) action()    {}
+func (EndTurn) action()       {}
 func (ReplaceMember) action() {}
 func (SuspendView) action()   {}
 func (Log) action()           {}

@@ -18,6 +18,7 @@ type State int
 const (
 	AwaitingEtcd      State = iota // reads until etcd answers at all
 	AwaitingTurn                   // reads until etcd answers promptly
+	Queueing                       // waits in the queue of a daemon's etcd that is slow
 	OpeningView                    // lists and watches the group
 	RevokingFormer                 // removes the keys of the lost session, which would block the new ones
 	ReloadingView                  // checks whether the registry was restored
@@ -45,6 +46,7 @@ var states = [...]struct {
 }{
 	AwaitingEtcd:      {"awaiting etcd", Probe, (*Machine).probed},
 	AwaitingTurn:      {"awaiting its turn", Probe, (*Machine).probed},
+	Queueing:          {"queueing", Queue, (*Machine).queueAnswered},
 	OpeningView:       {"opening the view", OpenView, (*Machine).viewOpened},
 	RevokingFormer:    {"revoking the former session", RevokeFormer, (*Machine).formerRevoked},
 	ReloadingView:     {"reloading the view", ReloadView, (*Machine).awaitBatch},
@@ -90,6 +92,7 @@ type Machine struct {
 	pause   time.Duration // the last pause after a failure
 
 	turn    turn
+	inTurn  bool // the queue has admitted the member, and counts it until EndTurn
 	hasView bool
 	seen    Seen
 	lease   registry.LeaseID // of the latest session; 0 before the first
@@ -163,6 +166,9 @@ func (m *Machine) Wake() (at time.Duration, ok bool) {
 	if m.slowAt != 0 && m.state == Registered {
 		return m.slowAt, true
 	}
+	if m.state == Queueing {
+		return m.turn.logged + m.cfg.ComplaintPause, true
+	}
 	return m.sendAt, m.hasRequest()
 }
 
@@ -200,6 +206,7 @@ func (m *Machine) Step(now time.Duration, e Event) iter.Seq[Action] {
 	if m.hasRequest() && now >= m.sendAt {
 		m.send()
 	}
+	m.followQueue()
 	return func(yield func(Action) bool) {
 		for len(m.out) > 0 {
 			a := m.out[0]
@@ -216,6 +223,8 @@ func (m *Machine) send() {
 	r := Request{Call: states[m.state].call, Limit: Patience(m.cfg.SessionTimeout), Stopping: m.makesWay}
 	r.Drained = r.Stopping || m.seen.Drain != nil
 	switch r.Call {
+	case Queue:
+		r.Limit = maxQueueWait
 	case OpenView:
 		r.Limit = 0 // a list may need many reads, and a repetition would begin with the first
 	case ReloadView:

@@ -28,6 +28,8 @@ type driver struct {
 	leaving   bool             // rebalance.Member has been told to leave
 	suspended bool
 	withdrew  bool // since the last Enter
+	hasQueue  bool // or else a Queue is refused at once
+	hasTurn   bool
 	view      Seen
 }
 
@@ -65,11 +67,19 @@ func (d *driver) step(e Event) {
 			d.check(!displaced || !d.withdrew, "a drain loses no partition to a successor")
 			d.live, d.owns = false, false
 			d.withdrew = false
+		case EndTurn:
+			d.check(d.hasTurn, "a turn ends once")
+			d.hasTurn = false
 		case ReplaceMember:
 			d.leaving = false
 		case SuspendView:
 			d.suspended = true
 		}
+	}
+	d.check(!d.hasTurn || d.request != nil, "a member that waits for anything but etcd has ended its turn")
+	d.check(!d.hasTurn || !d.owns, "a turn ends with the registration")
+	if d.request != nil && d.request.Call == Queue && !d.hasQueue {
+		d.answer(0, Answer{Err: errors.ErrUnsupported})
 	}
 }
 
@@ -77,7 +87,7 @@ func (d *driver) accept(r Request) {
 	d.check(d.request == nil, "one request is pending at most")
 	d.request = &r
 	switch r.Call {
-	case Probe, OpenView:
+	case Probe, Queue, OpenView:
 		d.check(!d.live && !d.Stopping(), "only a newcomer probes")
 	case ReloadView:
 		d.suspended = false
@@ -104,6 +114,8 @@ func (d *driver) answer(took time.Duration, a Answer) {
 	a.Wall = time.Unix(1e9, 0).Add(d.clock)
 	switch {
 	case a.Err != nil:
+	case r.Call == Queue:
+		d.hasTurn = d.State() == Queueing // else the member has stopped, and its end closes the turn
 	case r.Call == OpenSession:
 		d.leases++
 		d.live, d.unrevoked = true, true
@@ -207,6 +219,7 @@ func TestRandomEvents(t *testing.T) {
 	for i := range uint64(max(2000, soak.Rounds(2000, 200_000))) { // fewer runs miss states
 		r := rand.New(rand.NewPCG(first+i, 1))
 		d := newDriver(t, Config{Group: "g", RestartWindow: time.Duration(r.IntN(2)) * time.Minute, Seed: first + i})
+		d.hasQueue = i%2 == 0
 		for n := r.IntN(150); n > 0 && !d.Done(); n-- {
 			d.disturb(r)
 			reached[d.State()] = true
@@ -234,6 +247,7 @@ func TestClosedStoreEndsTheMemberAtOnce(t *testing.T) {
 	for i := range uint64(2000) {
 		r := rand.New(rand.NewPCG(first+i, 2))
 		d := newDriver(t, Config{Group: "g", RestartWindow: time.Duration(r.IntN(2)) * time.Minute, Seed: first + i})
+		d.hasQueue = i%2 == 0
 		for n := r.IntN(150); n > 0 && !d.Done(); n-- {
 			d.disturb(r)
 		}

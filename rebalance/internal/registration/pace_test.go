@@ -2,6 +2,8 @@ package registration
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 )
@@ -114,4 +116,26 @@ func TestLastConsumersOfACrowdReadAgainSoon(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestSlowReadLeadsThroughTheQueue(t *testing.T) {
+	d := newDriver(t, Config{})
+	d.hasQueue = true
+	d.answer(time.Second, Answer{})
+	d.check(d.request.Call == Queue, "the member asks for a turn at once")
+	logs := strings.Count(strings.Join(d.trace, ""), "registration.Log")
+	d.wake()
+	d.check(d.clock == time.Second+time.Minute && strings.Count(strings.Join(d.trace, ""), "registration.Log") == logs+1, "a long wait is logged")
+	var calls []Call
+	for d.answer(time.Second, Answer{}); d.hasTurn; d.answer(time.Second, Answer{NoCutover: true}) {
+		calls = append(calls, d.request.Call)
+	}
+	d.check(slices.Equal(calls, []Call{OpenView, OpenSession, Register}) && d.State() == Registered, "the turn has no further probe, however slow etcd is")
+}
+
+func TestSuccessorDoesNotQueue(t *testing.T) {
+	d := newDriver(t, Config{})
+	d.hasQueue = true
+	d.answer(time.Second, Answer{Key: foreignKey("1")})
+	d.check(d.request.Call == OpenView, "the successor goes on")
 }
