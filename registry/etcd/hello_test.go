@@ -40,7 +40,7 @@ func TestStatusNamesTheMembersOnlyWithAQuorum(t *testing.T) {
 	if got := hello(t, st, false); got != nil {
 		t.Errorf("a client that has not asked gets %v", got)
 	}
-	members[1].close()
+	members[1].Server.HardStop()
 	if got := hello(t, st, true); got != nil {
 		t.Errorf("a member without a quorum names %v", got)
 	}
