@@ -66,7 +66,7 @@ type export struct {
 
 func (e *export) addGroups(ctx context.Context, names []string) error {
 	// An unreadable topic record costs a line its broker, but not its offset.
-	topics, mirrored, bad, err := readTopics(ctx, e.Stores, 0)
+	topics, mirrored, bad, err := readTopics(ctx, e.Stores)
 	if err != nil {
 		return err
 	}

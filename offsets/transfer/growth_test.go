@@ -2,6 +2,7 @@ package transfer_test
 
 import (
 	"context"
+	"fmt"
 	"runtime"
 	"testing"
 
@@ -66,5 +67,44 @@ func TestAllocationsGrowNoFasterThanThePartitions(t *testing.T) {
 				t.Errorf("ten times the partitions allocate %.0f times the bytes", ratio)
 			}
 		})
+	}
+}
+
+// keyCounter is a store that counts the keys that its ranges return.
+type keyCounter struct {
+	registry.Store
+	keys int
+}
+
+func (c *keyCounter) Range(ctx context.Context, r registry.RangeRequest) (registry.RangeResult, error) {
+	res, err := c.Store.Range(ctx, r)
+	c.keys += len(res.KVs)
+	return res, err
+}
+
+// A command for all groups would otherwise cost the product of groups and topics.
+func TestAGroupIsReadWithoutTheTopicsOfOthers(t *testing.T) {
+	w, _ := wideWorld(t, 3)
+	w.commit("g", partition(1, 0), "5")
+	for i := range 1000 {
+		w.put(root.Topic(fmt.Sprint("other", i)), `{"version":1,"partitions":{"0":[1]}}`)
+	}
+	store := &keyCounter{Store: w.st}
+	w.Registry = store
+	lag, _, err := w.Lag(t.Context(), "g", w.logs)
+	if err != nil || len(lag.Rows) != 6 {
+		t.Fatalf("lag: %+v, %v; want the partitions of orders and of wide", lag, err)
+	}
+	for _, topics := range []int{1, 100} { // few are read one by one, and many all at once
+		if store.keys > 20 {
+			t.Errorf("%d keys were read", store.keys)
+		}
+		reset := transfer.Reset{Group: "g", Aim: transfer.ToEarliest}
+		for i := range topics {
+			reset.Only = append(reset.Only, transfer.Selection{Topic: fmt.Sprint("other", i)})
+		}
+		if plan, _, err := w.PlanReset(t.Context(), reset, w.logs); err != nil || len(plan.Rows) != topics {
+			t.Fatalf("reset of %d other topics: %+v, %v", topics, plan, err)
+		}
 	}
 }

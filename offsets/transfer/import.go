@@ -109,7 +109,7 @@ type entry struct {
 // refused, ErrRefused names the lines, and nothing changes. Groups with
 // registered members are refused.
 func (s Stores) Import(ctx context.Context, in Import) ([]Imported, error) {
-	topics, _, unreadable, err := readTopics(ctx, s, 0)
+	topics, _, unreadable, err := readTopics(ctx, s)
 	if err == nil && len(unreadable) > 0 {
 		err = s.checkReadable(ctx, in.Lines, topics)
 	}

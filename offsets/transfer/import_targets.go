@@ -91,7 +91,7 @@ func (t registryTarget) have(ctx context.Context, groups []string) (map[string]m
 	if err != nil {
 		return nil, err
 	}
-	topics, _, _, err := readTopics(ctx, t.Stores, 0)
+	topics, _, _, err := readTopics(ctx, t.Stores)
 	if err != nil {
 		return nil, err
 	}
@@ -213,7 +213,7 @@ func (t ourTopicTarget) have(ctx context.Context, groups []string) (map[string]m
 	if err != nil {
 		return nil, err
 	}
-	topics, mirrored, _, err := readTopics(ctx, t.members.Stores, 0)
+	topics, mirrored, _, err := readTopics(ctx, t.members.Stores)
 	if err != nil {
 		return nil, err
 	}

@@ -345,6 +345,13 @@ func (s Stores) PlanReset(ctx context.Context, r Reset, logs Asker) (*Plan, []er
 }
 
 func (s Stores) planReset(ctx context.Context, g *groupOffsets, r Reset, logs Asker) (*Plan, []error, error) {
+	var selected []string
+	for _, sel := range r.Only {
+		selected = append(selected, sel.Topic)
+	}
+	if err := g.addTopics(ctx, s, selected); err != nil {
+		return nil, g.bad, err
+	}
 	chosen, err := g.choose(r.Only)
 	if err != nil {
 		return nil, g.bad, err

@@ -32,7 +32,7 @@ func (s Stores) Route(ctx context.Context, lines []Line) (notes []string, err er
 	if err != nil {
 		return nil, err
 	}
-	topics, _, _, err := readTopics(ctx, s, 0)
+	topics, _, _, err := readTopics(ctx, s)
 	if err != nil {
 		return nil, err
 	}

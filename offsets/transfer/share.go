@@ -35,13 +35,16 @@ func (s Stores) loadShare(ctx context.Context, brokers *groupapi.Client, group s
 		return nil, fmt.Errorf("cannot change the offsets of share group %s: %w; %s", group, groupapi.ErrInUse, client.StopAdvice)
 	}
 	g := s.newGroupOffsets(group)
-	g.topics, g.bad, g.share = other.topics, other.bad, true
+	g.revision, g.bad, g.share = other.revision, other.bad, true
 	if !c.Share {
 		return g, nil
 	}
 	found := brokers.DescribeShares(ctx, 0, group)[group]
 	if found.Err != nil {
 		return nil, fmt.Errorf("read the offsets of share group %s: %w", group, found.Err)
+	}
+	if err := g.addTopics(ctx, s, topicsOf(found.Partitions)); err != nil {
+		return nil, err
 	}
 	g.classic = true
 	for p, state := range found.Partitions {

@@ -99,7 +99,7 @@ func (g *groupOffsets) tryTopic(ctx context.Context, s Stores) (err error) {
 		return fmt.Errorf("group %s: %w%s", g.group, ErrNotFound, g.side.Absence())
 	}
 	if g.topicErr == nil {
-		g.readClassicMembers(ctx, s.Topic)
+		return g.readClassicMembers(ctx, s)
 	}
 	return nil
 }

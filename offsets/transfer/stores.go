@@ -114,9 +114,9 @@ type groupOffsets struct {
 	topic    map[registry.Partition]groupapi.Offset
 	// unreadable are the revisions of keys in the registry that hold no offset.
 	unreadable map[registry.Partition]int64
-	emptyKeys  map[registry.Partition]int64 // likewise, of those without a value
-	topics     map[string]registry.TopicRecord
-	mirrored   map[string]int64 // from readTopics; addKeys needs it for positions
+	emptyKeys  map[registry.Partition]int64    // likewise, of those without a value
+	topics     map[string]registry.TopicRecord // from readTopics, or those that addTopics was given
+	mirrored   map[string]int64                // likewise; addKeys needs it for positions
 	members    []string
 	classic    bool            // it has members of Kafka's group protocol
 	consumer   bool            // they form a consumer group (KIP-848)
@@ -144,6 +144,7 @@ type groupOffsets struct {
 	formerHomes        map[registry.TopicPartition]int32 // the highest home in registry of each partition that does not exist
 	marks              map[registry.Partition]keys.LostLog
 
+	askedTopics  map[string]bool // by addTopics
 	unregistered keys.Unregistered
 	side         *cutover.Group // only tryTopic sets it
 	// Only load sets these.
@@ -155,7 +156,8 @@ func (s Stores) newGroupOffsets(group string) *groupOffsets {
 	return &groupOffsets{group: group, paths: s.Root.Group(group), registry: map[registry.Partition]offsets.Position{},
 		topic: map[registry.Partition]groupapi.Offset{}, unreadable: map[registry.Partition]int64{}, wanted: map[string]bool{}, owners: map[registry.Partition]Owner{},
 		storages: map[string]Which{}, leases: map[registry.Partition]registry.LeaseID{}, emptyKeys: map[registry.Partition]int64{},
-		formerHomes: map[registry.TopicPartition]int32{}, marks: map[registry.Partition]keys.LostLog{}}
+		formerHomes: map[registry.TopicPartition]int32{}, marks: map[registry.Partition]keys.LostLog{},
+		topics: map[string]registry.TopicRecord{}, mirrored: map[string]int64{}, askedTopics: map[string]bool{}}
 }
 
 // load reads a group from both stores, in order to change its offsets.
@@ -177,18 +179,29 @@ func (s Stores) loadRegistry(ctx context.Context, group string) (*groupOffsets, 
 	if err := registry.ValidateGroupName(group); err != nil {
 		return nil, err
 	}
+	if err := s.Root.Check(ctx, s.Registry, nil); err != nil {
+		return nil, err
+	}
 	g := s.newGroupOffsets(group)
 	kvs, revision, err := registry.List(ctx, s.Registry, g.paths.Prefix(), 0)
 	if err != nil {
 		return nil, fmt.Errorf("read group %s: %w", group, err)
 	}
 	g.revision = revision
-	if g.topics, g.mirrored, g.bad, err = readTopics(ctx, s, revision); err != nil {
+	parsed := keys.Parse(s.Root, group, kvs)
+	if err := g.addTopics(ctx, s, topicsOfKeys(parsed)); err != nil {
 		return nil, err
 	}
-	g.addKeys(keys.Parse(s.Root, group, kvs))
+	g.addKeys(parsed)
 	g.consumer = g.classic && kafkagroup.ReadTraces(s.Root, kvs).LastKafkaKind() == groupkind.Consumer
-	return g, g.readUnregistered(ctx, s)
+	if err := g.readUnregistered(ctx, s); err != nil {
+		return nil, err
+	}
+	others := slices.Collect(maps.Keys(g.wanted))
+	for p := range g.unregistered.Nodes {
+		others = append(others, p.Topic)
+	}
+	return g, g.addTopics(ctx, s, others)
 }
 
 // readTopic reads the offsets in the topic, if it can be asked.
@@ -200,6 +213,9 @@ func (g *groupOffsets) readTopic(ctx context.Context, s Stores) error {
 	if err != nil {
 		return err
 	}
+	if err := g.addTopics(ctx, s, topicsOf(found[g.group])); err != nil {
+		return err
+	}
 	g.addCommits(found[g.group])
 	return nil
 }
@@ -208,31 +224,6 @@ func (g *groupOffsets) addCommits(list map[registry.TopicPartition]groupapi.Offs
 	for p, o := range list {
 		g.topic[g.named(p)] = o
 	}
-}
-
-// readTopics reads all topic records, and what cannot be read. It leaves out those that Kafka no longer has.
-// mirrored is like [keys.Topics].Mirrored.
-func readTopics(ctx context.Context, s Stores, revision int64) (topics map[string]registry.TopicRecord, mirrored map[string]int64, bad []error, err error) {
-	if err := s.Root.Check(ctx, s.Registry, nil); err != nil {
-		return nil, nil, nil, err
-	}
-	kvs, _, err := registry.List(ctx, s.Registry, s.Root.Topics(), revision)
-	if err != nil {
-		return nil, nil, nil, fmt.Errorf("read topics: %w", err)
-	}
-	topics, mirrored = map[string]registry.TopicRecord{}, map[string]int64{}
-	for _, kv := range kvs {
-		name, rec, ok, err := s.Root.ParseTopic(kv)
-		if err != nil {
-			bad = append(bad, err)
-		} else if ok && rec.Gone == "" {
-			topics[name] = rec
-			if rec.Kafka {
-				mirrored[name] = kv.CreateRevision
-			}
-		}
-	}
-	return topics, mirrored, bad, nil
 }
 
 func (g *groupOffsets) addKeys(keys *keys.Group) {
@@ -309,15 +300,6 @@ func (g *groupOffsets) named(p registry.TopicPartition) registry.Partition {
 		home = noHome
 	}
 	return registry.Partition{Topic: p.Topic, Home: home, Number: p.Number}
-}
-
-// homeOf finds a partition by its number.
-func homeOf(topics map[string]registry.TopicRecord, topic string, number int32) (registry.Partition, bool) {
-	rec := topics[topic]
-	if _, exists := rec.Partitions[number]; !exists {
-		return registry.Partition{}, false
-	}
-	return rec.Partition(topic, number), true
 }
 
 // partitions are those that the group has an offset of, owns or subscribes to, and the

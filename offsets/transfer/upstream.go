@@ -36,7 +36,7 @@ func (s Stores) createInKafka(ctx context.Context, in Import, need map[string]in
 			return nil, fmt.Errorf("create topic %s: %w", name, err)
 		}
 	}
-	topics, _, _, err := readTopics(ctx, s, 0)
+	topics, _, _, err := readTopics(ctx, s)
 	return topics, err
 }
 
