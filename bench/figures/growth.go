@@ -23,6 +23,7 @@ var growthParts = []part{
 	{"wide", (*bench).measureWide},
 	dimension{"groups", 100, func(s *size, n int) { s.groups = n }}.part(),
 	dimension{"topics", 100, func(s *size, n int) { s.topics = n }}.part(),
+	dimension{"teams", 100, func(s *size, n int) { s.groups, s.topics, s.apart = n, n, true }}.part(),
 	dimension{"partitions", 990, func(s *size, n int) { s.partitions = n }}.part(),
 	dimension{"members", 10, func(s *size, n int) { s.members, s.partitions = n, max(200, 2*n) }}.part(),
 }
@@ -38,7 +39,7 @@ func (o *growthOptions) defineFlags() {
 		o.steps, err = regexp.Compile(text)
 		return err
 	})
-	flag.IntVar(&o.usual, "usual", 0, "in growth, compare `N` groups, topics, partitions or members with ten times as many, in place of each part's own number")
+	flag.IntVar(&o.usual, "usual", 0, "in growth, compare `N` groups, topics, teams, partitions or members with ten times as many, in place of each part's own number")
 }
 
 func (b *bench) measureGrowth(ctx context.Context) error {
@@ -46,7 +47,10 @@ func (b *bench) measureGrowth(ctx context.Context) error {
 }
 
 // A size says how much an estate has of each thing. Its first topic has the partitions, and each other topic has two.
-type size struct{ groups, topics, partitions, members int }
+type size struct {
+	groups, topics, partitions, members int
+	apart                               bool // each stopped group has offsets only in a topic of its own
+}
 
 // A dimension is a thing of which an estate can have more.
 type dimension struct {

@@ -32,7 +32,7 @@ const (
 	otherPartitions = 2
 )
 
-// A grownEstate is a daemon with stopped groups s0, s1, …, which have an offset in each partition. For a
+// A grownEstate is a daemon with stopped groups s0, s1, …, which have offsets in its topics. For a
 // part of the steps, it also has a running group of consumers or of workers.
 type grownEstate struct {
 	*site
@@ -64,6 +64,8 @@ func (e *grownEstate) takeSteps(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	migrate, lag := e.command("offsets migrate", "--match", "s*", "--timeout", stepLimit.String()), e.command("offsets lag", "s0")
+	migrate.needed = e.wants(lag) // which then reads __consumer_offsets
 	err = e.measureAll(ctx,
 		needed(step{name: "topics create", do: e.createFirst}),
 		e.command("topics list"),
@@ -74,8 +76,8 @@ func (e *grownEstate) takeSteps(ctx context.Context) error {
 		e.command("offsets export", "--format", "json"),
 		e.command("offsets reset", "--match", "s*", "--to-latest", "--execute"),
 		e.command("offsets migrate --dry-run", "--match", "s*"),
-		needed(e.command("offsets migrate", "--match", "s*", "--timeout", stepLimit.String())),
-		e.command("offsets lag", "s0"),
+		migrate,
+		lag,
 		needed(e.command("registry backup", backup)),
 	)
 	if err != nil {
@@ -146,12 +148,18 @@ func (e *grownEstate) allPartitions() int { return e.partitions + (e.topics-1)*o
 
 // offsetLines returns the offsets of the stopped groups, as muster offsets export writes them.
 func (e *grownEstate) offsetLines() (lines []byte) {
+	names := e.topicNames()
 	for group := range e.groups {
-		for n := range e.partitions {
-			lines = fmt.Appendf(lines, "/consumers/s%d/offsets/%s/1-%d:0\n", group, firstTopic, n)
+		topics := names
+		if e.apart {
+			topics = names[group : group+1]
 		}
-		for _, topic := range e.topicNames()[1:] {
-			for n := range otherPartitions {
+		for _, topic := range topics {
+			partitions := otherPartitions
+			if topic == firstTopic {
+				partitions = e.partitions
+			}
+			for n := range partitions {
 				lines = fmt.Appendf(lines, "/consumers/s%d/offsets/%s/1-%d:0\n", group, topic, n)
 			}
 		}
