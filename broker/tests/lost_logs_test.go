@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"os"
 	"path/filepath"
@@ -31,6 +32,7 @@ import (
 	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/internal/inspect/watch"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/locked"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/transfer"
@@ -851,4 +853,37 @@ func TestOffsetFromBeforeALossBringsItsMarkBack(t *testing.T) {
 	}
 	undo("reset-before")
 	wantMarked(t, st, "reset-before")
+}
+
+// An operator who has restored something waits for this line, even if the daemon has found no log to compare.
+func TestComparisonIsAnnouncedWithoutAFoundLog(t *testing.T) {
+	t.Parallel()
+	const announcement = "the offsets of all groups have been compared with the logs"
+	for name, c := range map[string]struct {
+		damage func(*testing.T, broker.Config)
+		before string // the line of the damage
+	}{
+		"missing":  {loseLogs, "an empty one takes its place"},
+		"replaced": {reuseOffsets, "groups have offsets in a log that is missing"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			cfg := few(t)
+			d := daemontest.Start(t, cfg)
+			st := openStore(t, d)
+			create(t, st, "t", 1, 1)
+			appendRecords(t, d, "t", 3)
+			put(t, st, "/consumers/g/offsets/t/1-0", "2")
+			must(t, d.Close())
+			c.damage(t, cfg)
+
+			var log locked.Buffer
+			cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
+			daemontest.Start(t, cfg)
+			wait.Until(t, "the daemon says that it has looked", func() bool { return log.Contains(announcement) })
+			if earlier, _, _ := strings.Cut(log.String(), announcement); !strings.Contains(earlier, c.before) {
+				t.Errorf("the daemon says so before %q: %s", c.before, &log)
+			}
+		})
+	}
 }

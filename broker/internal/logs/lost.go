@@ -102,6 +102,11 @@ func (m *Manager) HasMissing() bool {
 	return slices.ContainsFunc(m.allEntries(), (*Entry).isLost)
 }
 
+// HasClosed reports whether some log is not open. It may be called from any goroutine.
+func (m *Manager) HasClosed() bool {
+	return slices.ContainsFunc(m.allEntries(), func(e *Entry) bool { return e.Log == nil })
+}
+
 // awaitsNewLog reports whether a lost log can be replaced now.
 func (m *Manager) awaitsNewLog(id registry.TopicPartition) bool {
 	m.mu.RLock()

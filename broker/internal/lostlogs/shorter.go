@@ -39,10 +39,15 @@ var checking = retrylog.Work("comparing the offsets of groups with the logs")
 
 // CheckEnds marks the groups that have read beyond the end of a log, for each log of the start as
 // soon as that is open. It returns when ctx ends.
+//
+// It logs a line when it has compared all logs that it has found. If it finds none, as when all are missing or
+// replaced, the line comes when no log is closed any more, so that an operator does not wait for it in vain.
 func (m *Marker) CheckEnds(ctx context.Context) {
 	checks := []*check{}
 	backoff := pause.Backoff{Min: minCheckPause, Max: maxCheckPause}
-	for {
+	for announced := false; ; {
+		// This comes first, because a log is found before it counts as open.
+		mayFindMore := !announced && m.Logs.HasClosed()
 		if c := m.newCheck(); c != nil {
 			checks = append(checks, c)
 			backoff.Reset()
@@ -58,11 +63,14 @@ func (m *Marker) CheckEnds(ctx context.Context) {
 			return
 		}
 		m.Failures.Note(checking, failure, time.Now())
-		if hasChecks && failure == nil { // an operator who has restored a log starts its consumers after this line
+		hasCompared := hasChecks && failure == nil
+		findsNone := !announced && !hasChecks && !mayFindMore
+		if hasCompared || findsNone { // an operator who has restored a log starts its consumers after this line
+			announced = true
 			m.Logger.Info("the offsets of all groups have been compared with the logs")
 		}
 		var retry <-chan time.Time
-		if failure != nil {
+		if failure != nil || !announced {
 			retry = time.After(backoff.Next())
 		}
 		select {

@@ -474,9 +474,7 @@ func (w *groupLife) restoreBackup() {
 		w.must(err)
 	})
 	clear(w.copies)
-	if remembered, _ := filepath.Glob(filepath.Join(w.cfg.DataDir, "logs", "*", "*.losses")); len(remembered) > 0 {
-		w.awaitMarks()
-	}
+	w.awaitMarks()
 }
 
 // endSession ends the consumer's session as a crash does, so that its last records stay uncommitted.
