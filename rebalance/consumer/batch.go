@@ -42,13 +42,14 @@ func (d *driver) deliverFetched(o *delivery, q queued) bool {
 		return d.stopAt(o, q.number, &BatchError{Partition: o.Partition, First: at, Next: at + 1,
 			Err: errors.New("the broker's log is damaged here, and possibly at the following offsets")})
 	}
+	fetched := newPin(int64(len(q.batches)))
 	for b, rest := rawfetch.Cut(q.batches); b != nil && !o.superseded(q.number); b, rest = rawfetch.Cut(rest) {
 		v, err := wait, b.Verify()
 		for err == nil && v == wait {
 			if o.awaitRoom(d.c.cfg.MaxBufferedBytes, q.number, nil) == stop {
 				return false
 			}
-			v, err = d.deliverBatch(o, b, rest, q.number)
+			v, err = d.deliverBatch(o, b, rest, q.number, fetched)
 		}
 		switch {
 		case v == stop:
@@ -62,8 +63,9 @@ func (d *driver) deliverFetched(o *delivery, q queued) bool {
 }
 
 // deliverBatch opens a batch and delivers its remaining records. It returns wait if it has
-// closed the batch during a long pause, to free the memory for other partitions. rest has the batches after b.
-func (d *driver) deliverBatch(o *delivery, b rawfetch.Batch, rest []byte, fetch uint64) (verdict, error) {
+// closed the batch during a long pause, to free the memory for other partitions. rest has the batches after b,
+// and fetched is the pin of them all.
+func (d *driver) deliverBatch(o *delivery, b rawfetch.Batch, rest []byte, fetch uint64, fetched *pin) (verdict, error) {
 	position, wanted := o.beginBatch(fetch, b)
 	if !wanted {
 		return skip, nil
@@ -83,6 +85,7 @@ func (d *driver) deliverBatch(o *delivery, b rawfetch.Batch, rest []byte, fetch 
 	for records.Valid && records.Offset < position { // these must not use up the partition's runs
 		records.Advance()
 	}
+	records.pin = pinOfBatch(fetched, memory.bytes, records.Left())
 	for records.Valid {
 		// The worker waits without the handler, so that the stream's other partitions continue.
 		if o.room(d.c.cfg.MaxBufferedBytes) != nil {

@@ -7,7 +7,6 @@ import (
 	"encoding/binary"
 	"hash/crc32"
 	"math"
-	"runtime"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -246,13 +245,6 @@ func waitCompressed(t *testing.T, partitions, size int) {
 	z := gzip.NewWriter(&packed)
 	z.Write(appendRecord(nil, kmsg.Record{Value: make([]byte, size)}))
 	z.Close()
-	heap := func() int64 {
-		var m runtime.MemStats
-		runtime.GC()
-		runtime.GC() // empties the pools
-		runtime.ReadMemStats(&m)
-		return int64(m.HeapAlloc)
-	}
 	bubble.Test(t, func(t *testing.T) {
 		sizes := make(chan int)
 		b := newBenchOf(t, Config{MaxTotalBytes: 4 << 20}, func(_ context.Context, r *Record) error {
@@ -260,11 +252,11 @@ func waitCompressed(t *testing.T, partitions, size int) {
 			return nil
 		}, nil)
 		defer b.close()
-		before := heap()
+		before := liveHeap()
 		for n := range int32(partitions) {
 			b.push(b.startAt(n, 0), encodeBatch(0, 1, kgo.CodecGzip, packed.Bytes()))
 		}
-		if grown := heap() - before; grown > int64(partitions*size*2/3) {
+		if grown := liveHeap() - before; grown > int64(partitions*size*2/3) {
 			t.Errorf("the heap has grown by %d MiB with a budget of 4", grown>>20)
 		}
 		for range partitions {

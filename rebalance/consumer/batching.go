@@ -112,11 +112,16 @@ type gatherer struct {
 type batchTicket struct {
 	ticket
 	awaited atomic.Int64 // results to come, from the handler and for held records
+	pins    pinSum
 }
 
 func (b *batchTicket) hold() func(error) {
 	b.awaited.Add(1)
-	return func(err error) { b.takeResult(err) }
+	b.pins.addHolds(1, &b.o.d.turns.pinned)
+	return func(err error) {
+		b.pins.addHolds(-1, &b.o.d.turns.pinned)
+		b.takeResult(err)
+	}
 }
 
 // takeResult returns false if the worker must end.
@@ -145,6 +150,7 @@ func (g *gatherer) gather(from *opened) (full bool) {
 	if g.batch != nil && !g.batch.listed {
 		return true // there was a seek or a failure, so flush drops the batch
 	}
+	pin, had := from.beginRun(&o.d.turns.pinned), len(g.list)
 	for ; from.Valid && !full; from.Advance() {
 		if from.fetch < o.floor || from.Offset < o.position {
 			continue
@@ -155,9 +161,10 @@ func (g *gatherer) gather(from *opened) (full bool) {
 		} else if size > g.Bytes-g.size {
 			return true
 		}
-		r := from.records.next(from.Left())
-		r.decode(o.Partition, &from.Cursor, g.batch)
-		g.list = append(g.list, r)
+		if len(g.list) == had {
+			g.batch.pins.add(pin)
+		}
+		g.list = append(g.list, from.newRecord(o.Partition, g.batch))
 		g.size += size
 		o.position = from.Offset + 1
 		// One fetched batch can have millions of empty records.

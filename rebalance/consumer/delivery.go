@@ -31,6 +31,8 @@ type delivery struct {
 	queue   *queue
 	// kept is the record that a Stream's reader had when the partition was lost, or nil. Read it only after the worker's end.
 	kept *offer
+	// runPin is the pin of the records that singly delivers at present.
+	runPin atomic.Pointer[pin]
 	progress
 	activity
 
@@ -232,6 +234,7 @@ func (s singly) deliverRun(records *opened) (goesOn bool) {
 	if records.copies, goesOn = o.beginRun(); !goesOn {
 		return false
 	}
+	o.runPin.Store(records.beginRun(&d.turns.pinned)) // only now, because the stream's earlier runs may have spent the budget
 	o.calling.Store(true)
 	began := time.Now()
 	for range runRecords {
@@ -240,7 +243,7 @@ func (s singly) deliverRun(records *opened) (goesOn bool) {
 			return false
 		default:
 		}
-		t, size := records.tickets.next(records.Left()), records.Size()+recordOverhead
+		t, size := records.newTicket(), records.Size()+recordOverhead
 		v := o.begin(t, records.Offset, size, d.c.cfg.MaxBufferedBytes, records.fetch)
 		if v == handOver {
 			v = d.deliverOne(o, records, t)
@@ -260,11 +263,7 @@ func (s singly) deliverRun(records *opened) (goesOn bool) {
 // deliverOne returns handOver if it has delivered the record, wait if the record was put
 // back, and stop if the worker must end.
 func (d *driver) deliverOne(o *delivery, from *opened, t *ticket) verdict {
-	rec := from.records.next(from.Left())
-	rec.decode(o.Partition, &from.Cursor, t)
-	if from.copies {
-		rec.detach()
-	}
+	rec := from.newRecord(o.Partition, t)
 	// Check the ownership once more, right before the delivery. Alive reads the session's
 	// clock, so a process that was suspended past its deadline delivers no buffered record.
 	if !o.Alive() {

@@ -30,6 +30,7 @@ const hugeBatchBytes = DefaultTotalBytes
 // taken last.
 type scheduler struct {
 	replan chan struct{} // wakes the fetcher
+	pinned pinBudget     // needs no lock
 
 	mu sync.Mutex
 	*turns.Machine[*delivery]
@@ -41,7 +42,7 @@ func newScheduler(c *Consumer, replan chan struct{}) *scheduler {
 	if c.batcher != nil { // each partition is a stream of its own, so no share is kept
 		limits.Pool = total
 	}
-	return &scheduler{replan: replan, Machine: turns.New[*delivery](limits)}
+	return &scheduler{replan: replan, pinned: pinBudget{limit: total / pinnedShare}, Machine: turns.New[*delivery](limits)}
 }
 
 // lock returns s, for "defer s.lock().unlock()" around an event.

@@ -11,7 +11,8 @@ import (
 )
 
 // A Record is a record that the consumer delivers to the application. It stays valid for as long
-// as the application keeps it. One that a test writes as a literal is owned and has the token 0;
+// as the application keeps it. It usually points into its fetched batch, and keeps all of that in memory.
+// The consumer bounds that memory only for records that are held, so copy what you keep of any other. One that a test writes as a literal is owned and has the token 0;
 // see also [NewRecord].
 type Record struct {
 	Partition registry.Partition
@@ -49,6 +50,9 @@ func (r *Record) Token() int64 { return r.from().token() }
 // waits for it, as it does for a handler, before it releases the partition or delivers it
 // again. Config.MaxBufferedBytes bounds the held records of a partition, but lets a second record
 // follow a single one of any size. [Config.Flush] tells the application when the consumer waits for them.
+//
+// If held records keep more than an eighth of Config.MaxTotalBytes of their fetched batches in memory, the
+// consumer delivers copies until enough of them are finished.
 func (r *Record) Hold() (done func(error)) {
 	finish := r.from().hold()
 	if finish == nil {
@@ -70,7 +74,12 @@ func (t *ticket) token() int64 { return t.o.Token }
 
 func (t *ticket) hold() func(error) {
 	t.held = true
-	return func(err error) { t.o.d.finished(t, err) }
+	pin := t.o.runPin.Load()
+	pin.addHolds(1, &t.o.d.turns.pinned)
+	return func(err error) {
+		pin.addHolds(-1, &t.o.d.turns.pinned)
+		t.o.d.finished(t, err)
+	}
 }
 
 // NewRecord returns a copy of r for the test of a handler. It has the given token, and is owned
@@ -142,10 +151,42 @@ func (s *slab[T]) next(left int) *T {
 // opened is a fetched batch whose records are being delivered.
 type opened struct {
 	rawfetch.Cursor
-	fetch   uint64 // the number of the fetcher.add that requested it
-	copies  bool   // the records of this run must not point into the batch
-	cut     bool   // the last run has ended the partition's turn
-	keep    int64  // the most that it keeps after that cut
-	records slab[Record]
-	tickets slab[ticket]
+	fetch    uint64 // the number of the fetcher.add that requested it
+	pin      *pin   // of the records that are not isolated
+	copies   bool   // the records of this run must not point into the batch
+	isolates bool   // they must share no allocation either
+	cut      bool   // the last run has ended the partition's turn
+	keep     int64  // the most that it keeps after that cut
+	records  slab[Record]
+	tickets  slab[ticket]
+}
+
+// beginRun decides whether the next records are isolated, and returns their pin.
+func (b *opened) beginRun(budget *pinBudget) *pin {
+	b.isolates = budget.isSpent()
+	if b.isolates {
+		return nil
+	}
+	return b.pin
+}
+
+func (b *opened) newTicket() *ticket {
+	if b.isolates {
+		return new(ticket)
+	}
+	return b.tickets.next(b.Left())
+}
+
+// newRecord returns the cursor's current record.
+func (b *opened) newRecord(p registry.Partition, from origin) (r *Record) {
+	if b.isolates {
+		r = new(Record)
+	} else {
+		r = b.records.next(b.Left())
+	}
+	r.decode(p, &b.Cursor, from)
+	if b.isolates || b.copies {
+		r.detach()
+	}
+	return r
 }

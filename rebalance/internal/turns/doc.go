@@ -26,7 +26,7 @@
 // stream gets that same thing twice. While it waits for a fetch or for memory, a slow turn lasts at most
 // as long as turnLimit says, and one run. No stream waits for another, except for a huge batch.
 //
-// Cost. A fast stream drops nothing and copies nothing. A slow stream drops only as much as its
+// Cost. A fast stream drops nothing, and the Machine makes it copy nothing. A slow stream drops only as much as its
 // handler's time pays for.
 //
 // # Rules
