@@ -288,9 +288,10 @@ func (d *Daemon) runParts(ctx context.Context) (err error) {
 
 // newMarker must be called when the logs are open, and before anything is served.
 func (d *Daemon) newMarker() *lostlogs.Marker {
+	now := func() lostlogs.Start { return lostlogs.Start{Revision: d.view.Revision(), Time: time.Now()} }
 	return &lostlogs.Marker{
 		Logs: d.logs, Store: d.store, Root: d.cfg.Root, Dialer: d.Dialer(), Logger: d.log, Failures: d.failures,
-		Start: lostlogs.Start{Revision: d.view.Revision(), Time: time.Now()},
+		Start: now(), Now: now,
 		HasTopic: func(id uuid.UUID) bool {
 			_, ok := d.state.Snapshot().Topics.ByID(id)
 			return ok

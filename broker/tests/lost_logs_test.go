@@ -887,3 +887,43 @@ func TestComparisonIsAnnouncedWithoutAFoundLog(t *testing.T) {
 		})
 	}
 }
+
+// A restore that lacks a partition moves its log aside, and forgets the log's losses and marks.
+func TestLogThatReturnsFromAsideMarksItsGroupsAgain(t *testing.T) {
+	t.Parallel()
+	cfg := few(t)
+	d := daemontest.Start(t, cfg)
+	var st registry.Store = openStore(t, d)
+	create(t, st, "other", 1, 1)
+	commitOffset(t, d, "in-topic", "other", 0) // so the backup has the offsets topic
+	var backup strings.Builder
+	_, err := registry.Backup(t.Context(), st, "", &backup)
+	must(t, err)
+	create(t, st, "t", 1, 1)
+	appendRecords(t, d, "t", 2)
+	var putBack func()
+	d, _ = restartAndCheck(t, d, cfg, func() { putBack = keepCopy(t, cfg) })
+	appendRecords(t, d, "t", 3)
+	commitOffset(t, d, "in-topic", "t", 5)
+	d, st = restartAndCheck(t, d, cfg, putBack)
+	wantMarked(t, st, "in-topic")
+	appendRecords(t, d, "t", 4)
+	topicKey := registry.Root("").Topic("t")
+	topic := keys(t, st, topicKey)[topicKey]
+	must(t, d.Close())
+
+	must(t, os.RemoveAll(filepath.Join(cfg.DataDir, "etcd")))
+	cfg.RecoveryWait.For = registry.NoWait
+	_, err = broker.Recover(t.Context(), cfg, strings.NewReader(backup.String()))
+	must(t, err)
+	st = openStore(t, daemontest.Start(t, cfg))
+	wantMarked(t, st)
+	put(t, st, "/consumers/imported/offsets/t/1-0", "5") // after the daemon's start, but before the log's return
+	put(t, st, topicKey, string(topic.Value))
+	wait.For(t, func() string {
+		if got := markedGroups(t, st); !slices.Equal(got, []string{"imported", "in-topic"}) {
+			return fmt.Sprintf("the groups %q are marked", got)
+		}
+		return ""
+	})
+}

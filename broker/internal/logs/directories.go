@@ -217,8 +217,8 @@ func (d *directories) addStray(base, dir string) {
 }
 
 // restoreStray moves a stray log back if its topic id matches and the partition has no
-// directory.
-func (d *directories) restoreStray(topic string, number int32, id uuid.UUID) error {
+// directory. It reports whether it has.
+func (d *directories) restoreStray(topic string, number int32, id uuid.UUID) (bool, error) {
 	to := d.partition(topic, number)
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -229,17 +229,17 @@ func (d *directories) restoreStray(topic string, number int32, id uuid.UUID) err
 			continue // of another topic of that name, or removed by now
 		}
 		if _, err := os.Stat(to); !errors.Is(err, fs.ErrNotExist) {
-			return nil
+			return false, nil
 		}
 		if err := d.move(from, to); err != nil {
-			return fmt.Errorf("bring back %s: %w", from, err)
+			return false, fmt.Errorf("bring back %s: %w", from, err)
 		}
 		d.strays[base] = slices.Delete(d.strays[base], i, i+1)
 		delete(d.foreign, from)
 		d.log.Info("log that had been moved aside is back: its topic is in the registry again", "topic", topic, "partition", number)
-		return nil
+		return true, nil
 	}
-	return nil
+	return false, nil
 }
 
 // topicID returns the topic id stored with a partition's log, or "".

@@ -49,7 +49,7 @@ func TestStraysThatCameBack(t *testing.T) {
 	}
 	back := func(id uuid.UUID) {
 		t.Helper()
-		if err := d.restoreStray("t", 0, id); err != nil {
+		if _, err := d.restoreStray("t", 0, id); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -115,18 +115,20 @@ func (m *Manager) awaitsNewLog(id registry.TopicPartition) bool {
 	return e.isLost() && m.marked[id].TopicID == e.TopicID
 }
 
-// A Found is a log that existed before the daemon started.
+// A Found is a log that existed before the daemon started, or that has returned from stray/.
 type Found struct {
 	registry.TopicPartition
 	TopicID uuid.UUID
 	End     int64 // when it was opened
+	// Late is set if the log was no partition's at the daemon's start. No consumer has read it since then either.
+	Late bool
 }
 
 // noteFound must be called before requests find the log.
 func (m *Manager) noteFound(e *Entry, end int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.found = append(m.found, Found{e.TopicPartition, e.TopicID, end})
+	m.found = append(m.found, Found{TopicPartition: e.TopicPartition, TopicID: e.TopicID, End: end, Late: !m.expected[e.TopicPartition]})
 	pause.Signal(m.newFound)
 }
 

@@ -76,6 +76,8 @@ type Entry struct {
 
 	backoff time.Duration // the last delay after a failure
 	opened  time.Time
+	// returned is set from the log's return from stray/ until it is open.
+	returned bool
 	// previous is the closed log that this one replaces. It knows which batches it has
 	// refused, which later batches of the same producers must not overtake.
 	previous *partition.Local

@@ -117,8 +117,9 @@ func (m *Manager) openAndReport(e *Entry) (*partition.Local, error) {
 		return nil, fmt.Errorf("%w: %w", kerr.KafkaStorageError, err)
 	}
 	m.dirs.markOwn(e.Topic, e.Number)
-	if m.mustExist(e) {
+	if m.mustExist(e) || e.returned {
 		m.noteFound(e, p.End())
+		e.returned = false
 	}
 	if e.Err != nil {
 		log.Info("partition that could not be opened is served again")
@@ -137,8 +138,12 @@ func (m *Manager) openAndReport(e *Entry) (*partition.Local, error) {
 
 func (m *Manager) openLog(e *Entry, log *slog.Logger) (*partition.Local, storage.Recovery, error) {
 	id := e.TopicPartition
-	if err := m.dirs.restoreStray(id.Topic, id.Number, e.TopicID); err != nil {
+	returned, err := m.dirs.restoreStray(id.Topic, id.Number, e.TopicID)
+	if err != nil {
 		return nil, storage.Recovery{}, err
+	}
+	if returned && !registry.IsInternal(id.Topic, e.TopicID) {
+		e.returned = true
 	}
 	journal, err := m.journal.forTopic(id.Topic, e.TopicID)
 	if err != nil {

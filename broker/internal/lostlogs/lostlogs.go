@@ -59,6 +59,7 @@ type Marker struct {
 	Logger *slog.Logger
 
 	Start    Start
+	Now      func() Start // returns the present moment
 	HasTopic func(uuid.UUID) bool
 	Failures *retrylog.Tracker
 }

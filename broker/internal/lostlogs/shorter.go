@@ -38,7 +38,7 @@ const minCheckPause, maxCheckPause = 50 * time.Millisecond, time.Minute
 var checking = retrylog.Work("comparing the offsets of groups with the logs")
 
 // CheckEnds marks the groups that have read beyond the end of a log, for each log of the start as
-// soon as that is open. It returns when ctx ends.
+// soon as that is open, and for each that returns from stray/. It returns when ctx ends.
 //
 // It logs a line when it has compared all logs that it has found. If it finds none, as when all are missing or
 // replaced, the line comes when no log is closed any more, so that an operator does not wait for it in vain.
@@ -48,8 +48,8 @@ func (m *Marker) CheckEnds(ctx context.Context) {
 	for announced := false; ; {
 		// This comes first, because a log is found before it counts as open.
 		mayFindMore := !announced && m.Logs.HasClosed()
-		if c := m.newCheck(); c != nil {
-			checks = append(checks, c)
+		if added := m.newChecks(); len(added) > 0 {
+			checks = append(checks, added...)
 			backoff.Reset()
 		}
 		hasChecks := len(checks) > 0
@@ -116,17 +116,21 @@ func (e excess) precedes(loss keys.Loss) bool {
 	return e.time.UnixMilli() < loss.Time
 }
 
-// newCheck returns the check of the logs that have been opened since the last call, or nil.
-func (m *Marker) newCheck() *check {
+// newChecks returns the checks of the logs that have been opened since the last call. For a log that has
+// returned from stray/, the present takes the place of the daemon's start, since it was not served until now.
+func (m *Marker) newChecks() []*check {
 	found := m.Logs.TakeFound()
-	if len(found) == 0 {
-		return nil
-	}
-	c := m.emptyCheck()
+	now := *m
+	now.Start = m.Now()
+	ofStart, late := m.emptyCheck(), now.emptyCheck()
 	for _, f := range found {
+		c := ofStart
+		if f.Late {
+			c = late
+		}
 		c.logs[registry.TopicPartition{Topic: f.Topic, Number: f.Number}] = foundLog{id: keys.LogID{Topic: f.TopicID, Number: f.Number}, end: f.End}
 	}
-	return c
+	return slices.DeleteFunc([]*check{ofStart, late}, func(c *check) bool { return len(c.logs) == 0 })
 }
 
 func (m *Marker) emptyCheck() *check {
