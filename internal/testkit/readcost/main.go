@@ -41,6 +41,8 @@ type reading struct {
 		Micros  float64 // of processor time for a record
 		Rate    float64 // records a second
 		HeapMiB float64 // live at the last record
+		// These are for a record too, and include the join.
+		Allocations, AllocatedBytes float64
 	}
 }
 
@@ -61,7 +63,7 @@ func run() error {
 	batch := flag.Int("batch", 0, "records that fill writes to one partition at once; 0 spreads them as they come")
 	flag.BoolVar(&r.zstd, "zstd", false, "fill compresses its batches")
 	flag.BoolVar(&r.quiet, "quiet", false, "with -batch, fill leaves partition 0 empty, and writes values that compress as logs do")
-	way := flag.String("way", "", "fill, franz-go, batches, singly, held or slowly")
+	way := flag.String("way", "", "fill, franz-go, batches, singly, held, sparse or slowly")
 	profile := flag.String("cpuprofile", "", "write a profile to this file")
 	flag.Parse()
 	if *profile != "" {
@@ -173,6 +175,8 @@ func (r *reading) count(n int) bool {
 	runtime.GC()
 	runtime.ReadMemStats(&memory)
 	r.cost.HeapMiB = float64(memory.HeapAlloc) / (1 << 20)
+	r.cost.Allocations = float64(memory.Mallocs) / float64(r.records)
+	r.cost.AllocatedBytes = float64(memory.TotalAlloc) / float64(r.records)
 	r.stop()
 	return true
 }
@@ -218,8 +222,22 @@ func (r *reading) readWithMuster(ctx context.Context, way string) error {
 			}
 			return nil
 		})
+	case "sparse": // it holds every thousandth record until the end
+		var kept []*consumer.Record
+		var dones []func(error)
+		c, err = consumer.New(cfg, func(_ context.Context, record *consumer.Record) error {
+			if record.Offset%1000 == 0 {
+				kept, dones = append(kept, record), append(dones, record.Hold())
+			}
+			if r.count(1) {
+				for _, done := range dones {
+					done(nil)
+				}
+			}
+			return nil
+		})
 	default:
-		err = errors.New("-way: want fill, franz-go, batches, singly, held or slowly")
+		err = errors.New("-way: want fill, franz-go, batches, singly, held, sparse or slowly")
 	}
 	if err != nil {
 		return err
