@@ -374,6 +374,11 @@ func (d *Daemon) startEtcd(ctx context.Context) (*etcd.Server, error) {
 		o.CheckCluster = d.dir.CheckCluster
 	}
 	hasOthers := strings.Contains(d.cfg.EtcdInitialCluster, ",")
+	if hasOthers {
+		const usual = "etcd is starting, and needs most members of its cluster: start them, and see that they reach each other"
+		d.phase.explain(usual)
+		o.WaitsToJoin = func(reason string) { d.phase.explain(cmp.Or(reason, usual)) }
+	}
 	if hasOthers && d.cfg.Waiting != nil {
 		stop := d.reportQuorumWait(ctx)
 		defer stop()
@@ -383,12 +388,11 @@ func (d *Daemon) startEtcd(ctx context.Context) (*etcd.Server, error) {
 
 // reportQuorumWait calls Config.Waiting until stop, with the reason that /readyz gives.
 func (d *Daemon) reportQuorumWait(ctx context.Context) (stop func()) {
-	const usual = "etcd is starting, and needs most members of its cluster: start them, and see that they reach each other"
 	ctx, cancel := context.WithCancel(ctx)
 	var reporter sync.WaitGroup
 	reporter.Go(func() {
 		for pause.Sleep(ctx, quorumSaid) {
-			d.cfg.Waiting(errors.New(cmp.Or(d.phase.explanation(), usual)))
+			d.cfg.Waiting(errors.New(d.phase.explanation()))
 		}
 	})
 	return func() {

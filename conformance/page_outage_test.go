@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"net/http"
 	"strings"
 	"testing"
 )
@@ -68,4 +69,26 @@ func TestPageInAnOutage(t *testing.T) {
 	c.launch(c.nodes[1])
 	c.restart(c.nodes[2])
 	w.shows("#summary", `^6 groups, none unhealthy$`)
+}
+
+func TestPageOfADaemonThatWaitsForAQuorum(t *testing.T) {
+	soakOnly(t, besideTheGate)
+	t.Parallel()
+	need(t, "chromium")
+	b := newSandbox(t)
+	c, address, w := newThree(b), "127.0.0.1:"+freePorts(b, 1)[0], newBrowser(b)
+	c.startAll()
+	for _, n := range c.nodes {
+		n.daemon.Kill()
+	}
+	first := c.nodes[0]
+	first.daemon = c.start("daemon-1", nil, nil, first.serverArgs(append(c.flags, "--http", address)...)...)
+	until(t, patience, "the daemon serves HTTP", func() bool {
+		res, err := http.Get("http://" + address + "/")
+		return err == nil && res.Body.Close() == nil
+	})
+	w.open("http://" + address + "/")
+	w.shows("#banner", `is starting: .* needs most members of its cluster`)
+	c.restart(c.nodes[1])
+	w.shows("#summary", `^Daemon 3 is down`)
 }
