@@ -206,3 +206,24 @@ func (p *pageRun) labelOf(member string) string {
 	rows := strings.Split(p.browser.text("#members th"), "\n")
 	return rows[slices.IndexFunc(rows, func(row string) bool { return strings.Contains(row, member) })]
 }
+
+func TestPageHasTheLagOfAClientThatNeverCommitted(t *testing.T) {
+	soakOnly(t, besideTheGate)
+	t.Parallel()
+	need(t, "kcat")
+	p := newPageRun(t)
+	p.fill("orders", 1, 1)
+	p.start("kcat", nil, nil, "kcat", "-m", "60", "-b", p.kafka, "-G", "forgetful", "-X", "enable.auto.offset.store=false", "-q", "orders")
+	p.browser.open(p.url)
+	p.browser.shows("#groups tr", `^forgetful stable 1 1 of 1 `)
+	// Only what arrives under the owner is known to be unread, and a stall takes up to 90 s to count.
+	until(t, 3*time.Minute, "the group has stalled", func() bool {
+		p.produceNumbers("orders", 10)
+		time.Sleep(2 * time.Second)
+		return strings.Contains(p.browser.text("#needy"), " or more")
+	})
+	p.browser.holds(`(() => {
+		const [, inCard] = document.querySelector('#needy').innerText.match(/lag ([\d,]+) or more/);
+		return document.querySelector('#groups [data-label=lag]').innerText.replace(/\s/g, '') === '≥' + inCard;
+	})()`)
+}
