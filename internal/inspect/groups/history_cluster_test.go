@@ -155,6 +155,9 @@ func TestAPeriodOfTheClusterIsThatOfEachWholeHistory(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			if offsets, _, _ := registry.List(t.Context(), s.st, root.Group(name).Offsets(), 0); f.Only != nil && len(offsets) == 0 {
+				want = want[:0] // nothing says that the group has the topic
+			}
 			a, _ := json.Marshal(append([]groups.Entry{}, got[name]...))
 			b, _ := json.Marshal(want)
 			if string(a) != string(b) {

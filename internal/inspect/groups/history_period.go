@@ -24,8 +24,8 @@ import (
 const (
 	// lookBack is how long before a period its reader begins. It is also how far the clocks of members may differ.
 	lookBack = time.Hour
-	// lookBackGrowth is the factor by which it goes further back.
-	lookBackGrowth = 8
+	// It then goes back by minMoreEntries, and fetches 1/firstShare of the history's time for that. Both grow by lookBackGrowth.
+	minMoreEntries, firstShare, lookBackGrowth = 2, 12, 4
 
 	// A page of keys is small after a skip, because it ends in the oldest entries of the next group.
 	minKeyPage, maxKeyPage = 64, 4096
@@ -63,8 +63,8 @@ type listedGroup struct {
 func listGroupsFrom(ctx context.Context, st registry.Store, root registry.Root, from int64) (map[string]*listedGroup, int64, error) {
 	found := map[string]*listedGroup{}
 	// etcd counts all keys up to the end of a range, whatever the limit. So each request has the prefix that
-	// the last two skips share, and a shorter one only when that is used up.
-	prefixes, lastSkip := []string{root.Groups()}, ""
+	// the last two skips share, or one as long as the last that was used up. Shorter ones wait on a stack.
+	prefixes, lastSkip, usedUp := []string{root.Groups()}, "", 0
 	req := registry.RangeRequest{Prefix: true, Limit: minKeyPage}
 	for len(prefixes) > 0 {
 		req.Key = prefixes[len(prefixes)-1]
@@ -84,7 +84,7 @@ func listGroupsFrom(ctx context.Context, st registry.Store, root registry.Root, 
 			found[name].kvs = append(found[name].kvs, kv)
 		}
 		if !res.More {
-			prefixes = prefixes[:len(prefixes)-1]
+			prefixes, usedUp = prefixes[:len(prefixes)-1], len(req.Key)
 			continue
 		}
 		req.Limit = min(2*req.Limit, maxKeyPage)
@@ -97,22 +97,23 @@ func listGroupsFrom(ctx context.Context, st registry.Store, root registry.Root, 
 			found[name].skipped = true
 			req.After = max(req.After, firstKey(at.run, from)) // a time with more digits may sort before it
 			req.Limit = minKeyPage
-			if shared := commonPrefix(lastSkip, paths.Prefix()); len(shared) > len(req.Key) {
-				prefixes = append(prefixes, shared)
+			if n := max(commonPrefix(lastSkip, paths.Prefix()), usedUp); n > len(req.Key) && n < len(paths.Prefix()) {
+				prefixes = append(prefixes, paths.Prefix()[:n])
 			}
-			lastSkip = paths.Prefix()
+			lastSkip, usedUp = paths.Prefix(), 0
 		}
 	}
 	delete(found, "")
 	return found, req.Revision, nil
 }
 
-func commonPrefix(a, b string) string {
+// commonPrefix returns the length of the longest prefix of both.
+func commonPrefix(a, b string) int {
 	n := 0
 	for n < min(len(a), len(b)) && a[n] == b[n] {
 		n++
 	}
-	return a[:n]
+	return n
 }
 
 // A periodReader reads the groups of one list.
@@ -127,27 +128,57 @@ type periodReader struct {
 // read returns the events of a group in the period, and the entries that could not be read.
 func (r periodReader) read(ctx context.Context, name string, listed *listedGroup, moves []cutover.Handover) ([]Event, []error, error) {
 	g := keys.Parse(r.root, name, listed.kvs)
-	inHand, oldest := g.History, oldestEntries(g)
-	since := r.filter.Since.UnixMilli()
-	for from := r.from; ; from = since - lookBackGrowth*(since-from) {
-		cut := oldest.before(from)
-		if listed.skipped && from != r.from {
-			req := registry.RangeRequest{Key: g.Paths.History(), Prefix: true, Revision: r.revision}
-			if cut.any() {
-				req.After = firstKey(oldest.firstRun, from)
-			}
-			res, err := r.store.Range(ctx, req)
-			if err != nil {
-				return nil, nil, fmt.Errorf("history of group %s: %w", name, err)
-			}
-			inHand = res.KVs
-		}
-		g.History = slices.DeleteFunc(slices.Clone(inHand), func(kv registry.KV) bool { return parseEntryKey(g.Paths, kv.Key).ms < from })
+	old := oldEntries{periodReader: r, paths: g.Paths, oldest: oldestEntries(g), inHand: g.History}
+	if listed.skipped {
+		old.complete = r.from
+	}
+	for from, more := r.from, minMoreEntries; ; more *= lookBackGrowth {
+		g.History = slices.DeleteFunc(slices.Clone(old.inHand), func(kv registry.KV) bool { return parseEntryKey(g.Paths, kv.Key).ms < from })
 		past, bad := readPast(g)
 		entries := past.dated(g, r.revision, moves)
-		if !cut.any() || r.filter.isExplained(g, past, entries, cut) {
+		if cut := old.oldest.before(from); !cut.any() || r.filter.isExplained(g, past, entries, cut) {
 			return r.filter.eventsOf(g, name, entries), bad, nil
 		}
+		var err error
+		if from, err = old.goBack(ctx, from, more); err != nil {
+			return nil, nil, fmt.Errorf("history of group %s: %w", name, err)
+		}
+	}
+}
+
+// oldEntries fetches more of a group's history than its reader parses, because a request costs as much as many entries.
+type oldEntries struct {
+	periodReader
+	paths    registry.GroupPaths
+	oldest   beginnings
+	inHand   []registry.KV
+	complete int64 // the time from which inHand lacks no entry
+}
+
+// goBack returns a time that lies at least one entry before from, and at most n.
+func (o *oldEntries) goBack(ctx context.Context, from int64, n int) (int64, error) {
+	since, first := o.filter.Since.UnixMilli(), min(o.oldest.members, o.oldest.coordinator)
+	for {
+		var times []int64
+		for _, kv := range o.inHand {
+			if ms := parseEntryKey(o.paths, kv.Key).ms; o.complete <= ms && ms < from {
+				times = append(times, ms)
+			}
+		}
+		if len(times) > 0 {
+			slices.Sort(times)
+			return newest(times, n)[0], nil
+		}
+		if o.complete <= first {
+			return first, nil
+		}
+		o.complete = since - max(lookBackGrowth*(since-o.complete), (since-first)/firstShare)
+		req := registry.RangeRequest{Key: o.paths.History(), Prefix: true, After: firstKey(o.oldest.firstRun, o.complete), Revision: o.revision}
+		res, err := o.store.Range(ctx, req)
+		if err != nil {
+			return 0, err
+		}
+		o.inHand = res.KVs
 	}
 }
 
