@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
@@ -189,9 +188,6 @@ func (e *grownEstate) measureAll(ctx context.Context, steps ...step) (err error)
 // measure reads the daemon's time between the two looks at its metrics, which take time themselves.
 func (e *grownEstate) measure(ctx context.Context, s step) error {
 	requestsBefore, err1 := e.countRequests(ctx)
-	if err := forgetOwnPeak(); err != nil {
-		return err
-	}
 	cpuBefore, _, err2 := e.usage()
 	p, err3 := s.do(ctx)
 	if err := errors.Join(err1, err2, err3, e.awaitRest(ctx)); err != nil {
@@ -206,16 +202,6 @@ func (e *grownEstate) measure(ctx context.Context, s step) error {
 	c.requests = requestsAfter - requestsBefore
 	e.costs = append(e.costs, c)
 	return errors.Join(err1, err2, err3)
-}
-
-// forgetOwnPeak keeps this program's memory out of the next child's peak. The two share their memory until
-// the child's exec, and the kernel counts that time too.
-func forgetOwnPeak() error {
-	debug.FreeOSMemory()
-	if err := os.WriteFile("/proc/self/clear_refs", []byte("5"), 0); err != nil {
-		return fmt.Errorf("reset the peak of the resident memory: %w", err)
-	}
-	return nil
 }
 
 // awaitRest waits until the daemon uses no more than a tenth of a core, so that the work that a step leaves
