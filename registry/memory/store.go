@@ -111,7 +111,11 @@ func (s *Store) Now() time.Duration { return s.clock() }
 func (s *Store) History(after int64) []registry.Event {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	i, _ := slices.BinarySearchFunc(s.history, after+1, func(e registry.Event, r int64) int { return sign(e.ModRevision - r) })
+	return s.eventsAfter(after)
+}
+
+func (s *Store) eventsAfter(revision int64) []registry.Event {
+	i, _ := slices.BinarySearchFunc(s.history, revision+1, func(e registry.Event, r int64) int { return sign(e.ModRevision - r) })
 	return s.history[i:]
 }
 
@@ -534,7 +538,18 @@ func (s *Store) publish(events []registry.Event) {
 	if s.held {
 		return
 	}
+	// A member has a watch for each of its topics, and one transaction concerns few of them. A search
+	// in the sorted keys spares the others a look at each event.
+	keys := make([]string, len(events))
+	for i, e := range events {
+		keys[i] = e.Key
+	}
+	slices.Sort(keys)
 	for w := range s.watchers {
-		w.offer(s.revision, events)
+		if i, _ := slices.BinarySearch(keys, w.key); i < len(keys) && strings.HasPrefix(keys[i], w.key) {
+			w.offer(s.revision, events)
+		} else {
+			w.offer(s.revision, nil)
+		}
 	}
 }

@@ -100,12 +100,13 @@ func (s *Store) feed(w *watcher) {
 		w.push(registry.WatchResponse{Err: registry.ErrCompacted, CompactRevision: s.compacted})
 		return
 	}
-	for i := 0; i < len(s.history); {
+	events := s.eventsAfter(w.reach)
+	for i := 0; i < len(events); {
 		j := i + 1
-		for j < len(s.history) && s.history[j].ModRevision == s.history[i].ModRevision {
+		for j < len(events) && events[j].ModRevision == events[i].ModRevision {
 			j++
 		}
-		w.offer(s.history[i].ModRevision, s.history[i:j])
+		w.offer(events[i].ModRevision, events[i:j])
 		i = j
 	}
 }
