@@ -273,13 +273,18 @@ func (c *conn) readResponse() ([]byte, error) {
 	if size > maxResponse {
 		return nil, fmt.Errorf("response of %d bytes: the limit is %d", size, maxResponse)
 	}
-	frame := make([]byte, 4+size)
+	buffer := c.links.frames.take(4 + int(size))
+	defer c.links.frames.putBack(buffer)
+	frame := *buffer
 	copy(frame, prefix[:])
 	if _, err := io.ReadFull(c.Conn, frame[4:]); err != nil {
 		return nil, err
 	}
 	r := kbin.Reader{Src: frame[4:]}
 	kind := c.endRequest(r.Int32())
+	if kind.key != kmsg.Fetch {
+		frame = extract(buffer, frame)
+	}
 	if kind.key == kmsg.ApiVersions {
 		c.versions.keep(kind.version, frame)
 	}
@@ -314,7 +319,7 @@ func (c *conn) readResponse() ([]byte, error) {
 				p.RecordBatches = emptyAborted(p.RecordBatches, client.NewAborts(p.AbortedTransactions))
 			}
 			if whole := wholeBatches(p.RecordBatches); len(whole) > 0 {
-				filled, batches = append(filled, p), append(batches, whole)
+				filled, batches = append(filled, p), append(batches, extract(buffer, whole))
 				p.RecordBatches = whole
 			} else if len(p.RecordBatches) > 0 {
 				cut = append(cut, p)

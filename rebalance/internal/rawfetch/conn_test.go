@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net"
+	"runtime"
 	"slices"
 	"testing"
 
@@ -187,4 +188,49 @@ func FuzzCursor(f *testing.F) {
 			t.Fatalf("read %+v, want %+v", c, want)
 		}
 	})
+}
+
+// A partition whose records wait must not keep those of the other partitions in memory.
+func TestBatchesKeepNoOtherPartitionsAlive(t *testing.T) {
+	const responses, busyBytes = 40, 512 << 10
+	busy := (&recordbatch.Record{Value: make([]byte, busyBytes)}).Append(make([]byte, recordbatch.HeaderSize))
+	(&recordbatch.Header{NumRecords: 1}).Seal(busy)
+	liveHeap := func() int {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.GC() // empties the pools
+		runtime.ReadMemStats(&m)
+		return int(m.HeapAlloc)
+	}
+	for _, others := range []int{0, 1, 2} {
+		var broker recorder
+		c := &conn{socket: &socket{Conn: &broker, open: t.Context()}, shelf: NewShelf(), links: NewLinks(slog.New(slog.DiscardHandler))}
+		fetch := func(partitions ...[]byte) (first []byte) {
+			res := kmsg.FetchResponse{Version: 11, Topics: make([]kmsg.FetchResponseTopic, 1)}
+			for _, batches := range partitions {
+				res.Topics[0].Partitions = append(res.Topics[0].Partitions, kmsg.FetchResponseTopicPartition{RecordBatches: batches})
+			}
+			frame := res.AppendTo(make([]byte, 8))
+			binary.BigEndian.PutUint32(frame, uint32(len(frame)-4))
+			broker.answers.Write(frame)
+			c.beginRequest(0, requestKind{kmsg.Fetch, res.Version})
+			_, _ = io.ReadAll(c)
+			return c.shelf.responses[c.shelf.serial][0]
+		}
+		fetch(busy, busy, busy)
+		before := liveHeap()
+		var kept [][]byte
+		for offset := range int64(responses) {
+			fetch(busy, busy) // it leaves a large buffer behind
+			kept = append(kept, fetch(append([][]byte{batchOf(offset, 0, 0)}, slices.Repeat([][]byte{busy}, others)...)...))
+		}
+		if grown := liveHeap() - before; grown > 4*busyBytes {
+			t.Errorf("beside %d busy partitions, %d small batches keep %d KiB alive", others, len(kept), grown>>10)
+		}
+		for offset, got := range kept {
+			if !bytes.Equal(got, batchOf(int64(offset), 0, 0)) {
+				t.Fatalf("beside %d busy partitions, batch %d has been overwritten", others, offset)
+			}
+		}
+	}
 }

@@ -48,6 +48,7 @@ var errInterrupted = fmt.Errorf("the consumer has ended the connection: %w", net
 type Links struct {
 	failures atomic.Int64
 	outcomes *outcomes
+	frames   frames
 
 	mu           sync.Mutex
 	brokers      map[string]*link // by address

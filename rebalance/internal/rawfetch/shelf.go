@@ -11,7 +11,7 @@ import (
 )
 
 // A Shelf keeps the batches of fetch responses while their envelopes pass through the client. An
-// envelope has only a receipt for its batches, so they stay in the memory that the socket has filled.
+// envelope has only a receipt for its batches, so the client neither copies nor decodes them.
 // A Shelf is safe for concurrent use.
 type Shelf struct {
 	mark []byte // begins each receipt; it is random, so no other value does
