@@ -64,23 +64,28 @@ func (s *Store) GetKey(ctx context.Context, key string) (*registry.KV, error) {
 	return nil, nil
 }
 
-// With returns a Store whose transactions ride along with one that write sends to the Store that it gets.
-// A transaction that has not run by the end of write is sent by itself.
+// With returns a Store whose first transaction rides along with one that write sends to the Store that it gets.
+// A transaction that has not run by the end of write is sent by itself. If write fails, so does each transaction.
 func With(st registry.Store, write func(context.Context, registry.Store) error) registry.Store {
-	return passenger{st, write}
+	return &passenger{Store: st, write: write}
 }
 
 type passenger struct {
 	registry.Store
-	write func(context.Context, registry.Store) error
+	write func(context.Context, registry.Store) error // nil once it has run
+	err   error                                       // of write
 }
 
-func (p passenger) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
+func (p *passenger) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
 	carrier := Along(p.Store, registry.Nested(t))
-	if err := p.write(ctx, carrier); err != nil {
-		return registry.TxnResult{}, err
+	if p.write != nil {
+		p.err = p.write(ctx, carrier)
+		p.write = nil
 	}
-	if !carrier.Result.Succeeded {
+	switch {
+	case p.err != nil:
+		return registry.TxnResult{}, p.err
+	case !carrier.Result.Succeeded:
 		return p.Store.Txn(ctx, t)
 	}
 	res := *carrier.Result.Items[0].Txn

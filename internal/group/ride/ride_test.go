@@ -95,3 +95,14 @@ func TestPassengerRunsOnceUnlessTheWriteFails(t *testing.T) {
 		}
 	}
 }
+
+func TestDeniedWriteIsNotRepeatedForAnotherRider(t *testing.T) {
+	g := &guarded{Store: memory.New(), denied: "/first"}
+	st := Along(With(g, func(ctx context.Context, st registry.Store) error {
+		_, err := st.Txn(ctx, put("/first"))
+		return err
+	}), registry.Get("/a"))
+	if _, err := st.Txn(t.Context(), put("/second")); !errors.Is(err, registry.ErrPermission) || g.requests != 2 {
+		t.Errorf("%v after %d requests", err, g.requests)
+	}
+}
