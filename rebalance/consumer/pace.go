@@ -14,6 +14,9 @@ func paceFor(partitions int) time.Duration {
 	return time.Duration(partitions/500) * 10 * time.Millisecond
 }
 
+// paceOfStarts is longer, because a start costs far more for each partition than a look at it.
+func paceOfStarts(partitions int) time.Duration { return 3 * paceFor(partitions) }
+
 // A startQueue merges the starts of partitions that are claimed in quick succession. A large hand-over arrives in
 // hundreds of parts, and for each start the client reads the metadata of whole topics.
 type startQueue struct {
@@ -57,5 +60,5 @@ func (d *driver) startSoon(list []*delivery) {
 	for _, ofTopic := range d.group.Topology {
 		partitions += len(ofTopic)
 	}
-	d.work.Go(func() { d.start(d.queued.take(d.ctx, paceFor(partitions))) })
+	d.work.Go(func() { d.start(d.queued.take(d.ctx, paceOfStarts(partitions))) })
 }

@@ -11,7 +11,7 @@ import (
 
 func TestTheStartsOfALargeHandOverAreMerged(t *testing.T) {
 	// 200 partitions arrive one by one, within a second.
-	for partitions, want := range map[int]int{499: 200, 10_000: 6} {
+	for partitions, want := range map[int]int{499: 200, 10_000: 3} {
 		bubble.Test(t, func(t *testing.T) {
 			var q startQueue
 			var takers sync.WaitGroup
@@ -20,7 +20,7 @@ func TestTheStartsOfALargeHandOverAreMerged(t *testing.T) {
 			for i := range 200 {
 				added = append(added, &delivery{})
 				if q.add(added[i:]) {
-					takers.Go(func() { taken <- q.take(t.Context(), paceFor(partitions)) })
+					takers.Go(func() { taken <- q.take(t.Context(), paceOfStarts(partitions)) })
 				}
 				time.Sleep(4999 * time.Microsecond) // so that none arrives at the end of a pause
 				if len(taken) == 0 {
