@@ -309,19 +309,23 @@
 // Otherwise there are one stopped group, one topic of four partitions, and one member. -usual replaces a part's
 // number, and -steps chooses steps by name. For example:
 //
-//		go run ./figures -only growth -parts more-topics -usual 300 -steps 'consume|status'
+//	go run ./figures -only growth -parts more-topics -usual 300 -steps 'consume|status'
 //
-//	  - A step has four costs: the CPU time and the peak memory of its process, the daemon's CPU time, and the requests
-//	    that the daemon and its etcd receive meanwhile. A ratio above 15 is marked. Less than 0.05 s or 10 requests count as that much.
-//	  - A step lasts until the daemon rests, but at most 3 s longer than its work. The daemon's costs include its upkeep in
-//	    that time, so a busy machine raises them. The page and /metrics have no process, and their memory is the daemon's VmRSS.
-//	  - The steps from status to the page look at a running group of consumers. /metrics is read three times, and
-//	    each view of the page for 2 s after its first frame. offsets reset and offsets migrate take all stopped groups.
-//	  - The members of a start share one process, and each has its own connection and a session of 60 s. A start
-//	    or a join lasts until each partition has an owner. A join has only the process of the new member.
-//	  - topics create lasts until the daemon has opened all logs.
-//	  - muster run starts and stops a child for a tenth of the partitions, and its CPU time includes theirs.
-//	  - The daemon of more-partitions needs a limit of 20,000 open files.
+// The method is the same in all five:
+//
+//   - A step has four costs: the CPU time and the peak memory of its process, the daemon's CPU time, and the requests
+//     that the daemon and its etcd receive meanwhile. A ratio above 15 is marked. Less than 0.05 s or 10 requests count as that much.
+//   - A step lasts until the daemon rests, but at most 3 s longer than its work. The daemon's costs include its upkeep in
+//     that time, so a busy machine raises them. The page and /metrics have no process, and their memory is the daemon's VmRSS.
+//   - Work that the daemon does later, at a timer, can fall into a step of one size only. An example is its look at
+//     each group that topics delete has emptied. So repeat a marked step with -steps before you look for its cause.
+//   - The steps from status to the page look at a running group of consumers. /metrics is read three times, and
+//     each view of the page for 2 s after its first frame. offsets reset and offsets migrate take all stopped groups.
+//   - The members of a start share one process, and each has its own connection and a session of 60 s. A start
+//     or a join lasts until each partition has an owner. A join has only the process of the new member.
+//   - topics create lasts until the daemon has opened all logs.
+//   - muster run starts and stops a child for a tenth of the partitions, and its CPU time includes theirs.
+//   - The daemon of more-partitions needs a limit of 20,000 open files.
 //
 // The part wide has two ratios of CPU times: muster consume -e over kcat, and a large offsets import over a small one.
 // Each import writes all its offsets, to a topic without a log. With -baseline, that build runs once too, and
