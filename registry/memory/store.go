@@ -136,7 +136,7 @@ func (s *Store) Compact(revision int64) {
 	for i < len(s.history) && s.history[i].ModRevision <= s.compacted {
 		i++
 	}
-	s.history = slices.Clone(s.history[i:])
+	s.history = s.history[i:] // a copy would make frequent calls costly; a later append frees the rest
 }
 
 // HoldWatches cuts all watches off, present and future ones, as a broken
