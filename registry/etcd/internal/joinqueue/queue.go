@@ -18,11 +18,11 @@ const (
 	// MaxWaiting bounds the queue. Further members pace themselves.
 	MaxWaiting = 20_000
 
-	// The number of turns at a time stays between these bounds. A quick turn raises it by step while members
-	// wait, and any other lowers it.
-	leastTurns, mostTurns = 8, 128
-	step                  = 0.5
-	quickTurn             = 2 * time.Second
+	// A crowd begins with firstTurns at a time. Each turn changes that limit by gain, times the share by which it has
+	// fallen short of aimedTurn or has exceeded it. A daemon that can barely carry its members thus takes one at a time.
+	leastTurns, firstTurns, mostTurns = 1, 8, 128
+	gain                              = 0.5
+	aimedTurn                         = 1200 * time.Millisecond
 )
 
 // A Queue admits members in the order in which their groups have arrived. M identifies a member.
@@ -42,7 +42,7 @@ type group[M comparable] struct {
 
 // New returns an empty Queue.
 func New[M comparable]() *Queue[M] {
-	return &Queue[M]{groups: map[string]*list.Element{}, inTurn: map[M]time.Duration{}, limit: leastTurns}
+	return &Queue[M]{groups: map[string]*list.Element{}, inTurn: map[M]time.Duration{}, limit: firstTurns}
 }
 
 // Full reports whether MaxWaiting members wait.
@@ -63,17 +63,15 @@ func (q *Queue[M]) Add(now time.Duration, name string, member M) []M {
 func (q *Queue[M]) Remove(now time.Duration, name string, member M) []M {
 	began, hadTurn := q.inTurn[member]
 	delete(q.inTurn, member)
-	switch {
+	switch took := now - began; {
 	case !hadTurn:
 		g := q.groups[name].Value.(*group[M])
 		q.keep(g, slices.DeleteFunc(g.members, func(m M) bool { return m == member }))
-	case now-began < quickTurn && q.waiting > 0:
-		q.limit = min(q.limit+step, mostTurns)
-	default:
-		q.limit = max(q.limit-step, leastTurns)
+	case q.waiting > 0 || took > aimedTurn: // a limit that nobody waits for has not been tried
+		q.limit = min(max(q.limit+gain*(1-took.Seconds()/aimedTurn.Seconds()), leastTurns), mostTurns)
 	}
 	if q.waiting+len(q.inTurn) == 0 {
-		q.limit = leastTurns // the next crowd may meet a daemon with less to spare
+		q.limit = firstTurns // the next crowd may meet a daemon with less to spare
 	}
 	return q.admit(now)
 }

@@ -34,26 +34,29 @@ func TestTurnsFollowHowLongTheyTake(t *testing.T) {
 		}
 		return len(inTurn)
 	}
-	if n := waves(0, 0); n != leastTurns {
+	if n := waves(0, 0); n != firstTurns {
 		t.Errorf("a crowd begins with %d turns", n)
 	}
-	if n := waves(10, quickTurn/2); n != mostTurns {
+	if n := waves(20, aimedTurn/4); n != mostTurns {
 		t.Errorf("%d turns while they are quick", n)
 	}
-	if n := waves(10, quickTurn); n != leastTurns {
+	if n := waves(5, aimedTurn); n != mostTurns {
+		t.Errorf("%d turns while they take as long as they should", n)
+	}
+	if n := waves(10, 2*aimedTurn); n != 1 {
 		t.Errorf("%d turns while they are slow", n)
 	}
 }
 
 func TestMembersOfAGroupEnterTogether(t *testing.T) {
 	q := New[int]()
-	inTurn := crowd(q, leastTurns)
+	inTurn := crowd(q, firstTurns)
 	for member, name := range []string{"a", "b", "a", "c", "a"} {
 		q.Add(0, name, 100+member)
 	}
 	var waves [][]int
 	for _, member := range inTurn {
-		if wave := q.Remove(quickTurn, own(member), member); wave != nil {
+		if wave := q.Remove(aimedTurn, own(member), member); wave != nil {
 			waves = append(waves, wave)
 		}
 	}
@@ -64,7 +67,7 @@ func TestMembersOfAGroupEnterTogether(t *testing.T) {
 
 func TestQueueHasALimit(t *testing.T) {
 	q := New[int]()
-	crowd(q, leastTurns+MaxWaiting)
+	crowd(q, firstTurns+MaxWaiting)
 	full := q.Full()
 	q.Remove(0, own(MaxWaiting), MaxWaiting)
 	if !full || q.Full() {
@@ -102,7 +105,7 @@ func TestNobodyWaitsBesideAnIdleDaemonAndNothingIsLeftBehind(t *testing.T) {
 				t.Fatalf("seed %d: of %d members, %d wait and %d have their turn, with a limit of %v", seed, len(present), q.waiting, len(q.inTurn), q.limit)
 			}
 		}
-		if len(q.groups)+q.order.Len() > 0 || q.limit != leastTurns {
+		if len(q.groups)+q.order.Len() > 0 || q.limit != firstTurns {
 			t.Fatalf("seed %d: %d groups are left, and the limit is %v", seed, len(q.groups), q.limit)
 		}
 	}
