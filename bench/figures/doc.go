@@ -9,6 +9,7 @@
 //	kcat.go        records for start and takeover
 //	takeover.go    from a signal, or a registration, to the last owner key
 //	takeover_peers.go  the same after kill -9, beside Kafka 0.8.2.2 and 4.4
+//	takeover_worker.go  the same for Go workers with and without Watched
 //	agents.go      the same after crashes beside an agent and beside a daemon, in turns
 //	agents_idle.go the memory and the requests of idle agents
 //	deploys.go     rolling restarts, a partition that keeps failing, and lookups of owners
@@ -115,6 +116,9 @@
 // port writes the registry first and then the topic.
 //
 // # Takeover
+//
+// The part worker kills one of three Go workers that each have a control group, which needs root. Those with and
+// without Watched take turns. With -baseline and -baseline-source, the baseline's default worker follows at its own daemon.
 //
 // The time runs from the signal, or from the registration for a join, until an etcdctl watch sees
 // the last owner key of an even split. With range, the loss of the first or last consumer also

@@ -114,7 +114,7 @@ func parseFlags() (o options, err error) {
 	}
 	flag.StringVar(&o.binary, "binary", "", "measure this `FILE` in place of one built from the repository")
 	flag.StringVar(&o.baseline, "baseline", "", "compare with the muster program in this `FILE`, in the sections takeover, commits, produce, baseline, zookeeper, cutover, scale, lag and growth")
-	flag.StringVar(&o.baselineSource, "baseline-source", "", "the source of -baseline is in this `DIR`; the sections backlog, turns and scale build its members")
+	flag.StringVar(&o.baselineSource, "baseline-source", "", "the source of -baseline is in this `DIR`; the sections takeover, backlog, turns and scale build its members")
 	flag.StringVar(&o.only, "only", "", "`LIST` of sections, comma-separated, out of "+strings.Join(names, ", "))
 	flag.BoolVar(&o.json, "json", false, "print JSON in place of a table")
 	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, groups, compact, zookeeper, produce, consumer, exec, pipe, checkpoints, baseline, behind and cutover, and of the part wide")
