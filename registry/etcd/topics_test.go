@@ -2,6 +2,7 @@ package etcd
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -22,7 +23,7 @@ func TestLargestTopic(t *testing.T) {
 		partitions /= 10
 	}
 	st := open(t)
-	root := registry.Root(storetest.Prefix(t)[:len(storetest.Prefix(t))-1])
+	root := registry.Root(strings.TrimSuffix(storetest.Prefix(t), "/"))
 	ctx := within(t, 8*time.Minute)
 	brokers := []int32{2147483645, 2147483646, 2147483647}
 	took := func(what string, began time.Time) { t.Logf("%s: %.2f s", what, time.Since(began).Seconds()) }
