@@ -45,7 +45,7 @@ func enableAuth(t *testing.T, endpoint string) {
 // race detector each takes seconds.
 const cheapBcrypt = 4
 
-func openAs(t *testing.T, endpoint, user string) *etcdclient.Store {
+func openAs(t testing.TB, endpoint, user string) *etcdclient.Store {
 	t.Helper()
 	st, err := OpenAsTool(t.Context(), etcdclient.Options{Endpoints: []string{endpoint}, User: user, Password: user})
 	if err != nil {

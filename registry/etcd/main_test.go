@@ -82,7 +82,7 @@ func open(t *testing.T) *testStore {
 	return shared.store
 }
 
-func freePorts(t *testing.T, dir string) ServerOptions {
+func freePorts(t testing.TB, dir string) ServerOptions {
 	t.Helper()
 	return ServerOptions{Name: "test", Dir: dir, ListenClient: "http://" + freeport.Must(), ListenPeer: "http://" + freeport.Must(),
 		admitted: true} // only the tests of founding need to ask the other members
