@@ -262,10 +262,10 @@
 //   - The kind old imitates Kafka 0.8's consumer at the ZooKeeper port, without watches. It leaves a
 //     connection that is silent for 4 s, and resumes its session at the next node within 1 s.
 //   - The throttle. A collapse is a cliff, which a fast machine hides. So each daemon gets the share of
-//     a core with which the floor's start takes 4.5 to 5 s. The search ends after five tries; check the
+//     a core with which the floor's start takes 3.8 to 4.2 s. The search ends after five tries; check the
 //     floor's time, and pass the share to -cores to skip the search. SIGSTOP and SIGCONT enforce the
-//     share in steps of 10 ms, until 6 s after all members work. That share is at the cliff's edge, and a
-//     quarter less is beyond it. If the floor itself loses sessions, its time is no measure.
+//     share in steps of 10 ms, until 6 s after all members work. That share is near the cliff's edge, and
+//     half of it is beyond that edge. If the floor itself loses sessions, its time is no measure.
 //   - A return follows 15 s of SIGSTOP for all daemons, and its time counts from their end. A frozen
 //     node is stopped for 15 s, and sessions are counted for 11 s more. The scenario cut, which runs only
 //     if it is named and only on plain, cuts a follower off from its peers for that time. The scenario

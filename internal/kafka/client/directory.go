@@ -54,7 +54,6 @@ type daemon struct {
 	address, inner string
 	keyed          bool
 	revision       int64
-	lease          registry.LeaseID
 	seen           int // the last read that found it
 	path           path
 }
@@ -271,7 +270,7 @@ func (d *directory) completeListing(ctx context.Context, records []registry.KV, 
 	keyed, needID := false, false
 	for _, kv := range records {
 		if id, rec, err := d.root.ParseBroker(kv); err == nil { // Seeds reports the others
-			l.daemons[id] = daemon{address: rec.Address(), inner: rec.Inner, keyed: rec.Keyed, revision: kv.ModRevision, lease: kv.Lease}
+			l.daemons[id] = daemon{address: rec.Address(), inner: rec.Inner, keyed: rec.Keyed, revision: kv.ModRevision}
 			keyed = keyed || rec.Keyed
 			needID = needID || !rec.Keyed || rec.Inner != ""
 		}

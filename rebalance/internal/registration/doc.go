@@ -29,10 +29,12 @@
 // Before its first write, a member times one read. If that is slow, it waits in the queue of the daemon's etcd, which
 // admits members in waves. After a lost session it also ends its watches until then. A successor never waits.
 //
-// An external etcd has no queue, so there the member waits in proportion to the delay, and reads again. Once etcd is prompt again, a worker joins within 10 s,
-// and a consumer within 20 s; after minutes of reads that took seconds, within a minute. An etcd that
-// stays slow admits the member in the end: after 3 minutes, if each read takes a second. While a group
-// of 16 or more members grows fast, new members join in batches, at most 8 s apart. pace.go has the timers.
+// An external etcd has no queue, so there the member waits in proportion to the delay, and reads again.
+// Once etcd is prompt again, a worker joins within 10 s, and a consumer within 20 s; after minutes of reads
+// that took seconds, within a minute. An etcd that stays slow admits the member in the end: after 3 minutes,
+// if each read takes a second.
+//
+// While a group of 16 or more members grows fast, new members join in batches, at most 8 s apart. pace.go has the timers.
 //
 // A member with a restart window does not delete its registration when it stops. It moves the key
 // to a lease that lasts for the window and that nobody renews. The other members see no change, so
