@@ -103,16 +103,18 @@ func (c *checker) checkPlacement(name string, g *keys.Group, l *groups.Layout) {
 	}
 }
 
-// missingTopic notes a topic that members wait for.
+// missingTopic notes a topic that members wait for. That may be intended, unless a
+// member has nothing else to do.
 func (c *checker) missingTopic(kv registry.KV, m keys.Missing) {
 	if c.probes.kafka.topics[m.Topic].Hidden() {
 		return // checkBehind names the right
 	}
-	code := CodeTopicAwaited
+	var f *Finding
 	if m.Idle {
-		code = CodeMemberWithoutTopic
+		f = c.suspect(CodeMemberWithoutTopic, kv, m.Text)
+	} else {
+		f = c.find(CodeTopicAwaited, kv, m.Text)
 	}
-	f := c.suspect(code, kv, m.Text)
 	f.Member = &m.Member
 	if m.Topic != "" {
 		f.Topic = &m.Topic

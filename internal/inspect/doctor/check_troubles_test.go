@@ -48,8 +48,8 @@ func TestDoctorRepeatsTheTroublesThatItCannotSee(t *testing.T) {
 func TestFindingsTellATroubleOnce(t *testing.T) {
 	r := Report{Findings: []Finding{
 		{Code: CodePartitionUnowned, Severity: Error, Group: new("a")},
-		{Code: CodeTopicAwaited, Severity: Warning, Group: new("a")},
-		{Code: CodeTopicAwaited, Severity: Warning, Group: new("b")},
+		{Code: CodeTopicAwaited, Severity: Notice, Group: new("a")},
+		{Code: CodeTopicAwaited, Severity: Notice, Group: new("b")},
 		{Code: CodeOffsetBeforeStart, Severity: Notice, Group: new("b")},
 	}}
 	r.addTroubles("", []groups.Report{troubleOf("a", groups.TroubleOwnerless), troubleOf("a", groups.TroubleMissingTopic),
@@ -58,16 +58,15 @@ func TestFindingsTellATroubleOnce(t *testing.T) {
 	for _, f := range r.Findings {
 		got = append(got, *f.Group+" "+string(f.Code)+" "+string(f.Severity))
 	}
-	want := []string{"a partition-unowned error", "a topic-awaited warning", "b topic-awaited warning", "b offset-before-log-start notice",
+	want := []string{"a partition-unowned error", "a topic-awaited notice", "b topic-awaited notice", "b offset-before-log-start notice",
 		"b group-ownerless error", "b records-lost error"}
 	if !slices.Equal(got, want) {
 		t.Errorf("findings %q, want %q", got, want)
 	}
 }
 
-func TestOneMissingTopicOfTwoIsTheProblemOfTheStatus(t *testing.T) {
-	problemRow, _ := problem.OfKind(groups.TroubleMissingTopic)
-	if row := CodeTopicAwaited.row(); row.Name() != problemRow.Name() || row.Severity != problemRow.Severity {
-		t.Errorf("the doctor has the %v %s, and the status the %v %s", row.Severity, row.Name(), problemRow.Severity, problemRow.Name())
+func TestOneMissingTopicOfTwoHasTheNameOfTheStatus(t *testing.T) {
+	if got, want := CodeTopicAwaited.row().Name(), problem.NameOf(groups.TroubleMissingTopic); got != want {
+		t.Errorf("the doctor prints %s, and the status %s", got, want)
 	}
 }

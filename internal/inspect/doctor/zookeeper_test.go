@@ -88,17 +88,15 @@ func TestToolsJudgeZooKeeperMembers(t *testing.T) {
 				if a := d.Members[0]; fmt.Sprint(a.ZooKeeperClient, " ", *d.Strategy, " ", d.State) != c.described || a.Host != "10.0.0.7" {
 					t.Errorf("strategy %s, %+v", *d.Strategy, d)
 				}
-				// A topic that does not exist is a problem, but leaves the owners of the others right.
-				right := r.Healthy || r.Findings[0].Code == "topic-awaited"
 				verify := groups.Verify
-				if right {
+				if r.Healthy {
 					verify = groups.VerifyUntil
 				}
-				if v, _, err := verify(t.Context(), w.st, root, "old"); err != nil || v.Right != right {
+				if v, _, err := verify(t.Context(), w.st, root, "old"); err != nil || v.Right != r.Healthy {
 					t.Errorf("verdict %+v, %v", v, err)
 				}
 				plan, _, err := groups.MakePlan(t.Context(), w.st, root, "old", groups.Change{})
-				if (err != nil) != (*d.Strategy == "client-defined") || err == nil && (len(plan.Moves) == 0) != right {
+				if (err != nil) != (*d.Strategy == "client-defined") || err == nil && (len(plan.Moves) == 0) != r.Healthy {
 					t.Errorf("plan %+v, %v", plan, err)
 				}
 			})

@@ -252,13 +252,6 @@ var ofDoctor = []Row{
 		ToldBy:   []string{"missing_topic"},
 	},
 	{
-		Code:     "topic-awaited",
-		Severity: Warning,
-		Means:    "one of a member's topics does not exist; the member works on the others and waits for it",
-		Do:       "create the topic, or correct the subscription",
-		ToldBy:   []string{"missing_topic"},
-	},
-	{
 		Code:     "advertised-unreachable",
 		Severity: Warning,
 		Means:    "a daemon works, but from here its advertised address does not lead to it; for a loopback address this is only a notice",
@@ -443,6 +436,14 @@ var ofDoctor = []Row{
 		Severity: Notice,
 		Means:    "a group keeps its offsets in the registry, where Kafka does not see them, so a client that connects to Kafka itself would not resume where the group has stopped",
 		Do:       "before you start such a client, move the offsets to Kafka with muster offsets migrate",
+	},
+	{
+		Code:     "topic-awaited",
+		Severity: Notice,
+		Means:    "one of a member's topics does not exist; the member works on the others and waits for it",
+		Do:       "create the topic, or correct the subscription",
+		ToldBy:   []string{"missing_topic"},
+		Mild:     true,
 	},
 	{
 		Code:     "placement-in-force",

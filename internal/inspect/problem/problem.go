@@ -62,6 +62,8 @@ type Row struct {
 	Examined bool
 	// Routine marks a notice that asks for nothing. Only the doctor lists it, and not the status.
 	Routine bool
+	// Mild marks a notice that is one case of the problem in ToldBy. Any other notice only has that problem as a possible cause.
+	Mild bool
 	// OnlyTools marks a problem that no daemon can have, and that therefore has no metric.
 	OnlyTools bool
 }
@@ -69,7 +71,8 @@ type Row struct {
 // Name returns the name that the status, the doctor and the page print, and under which the manual lists the problem. A
 // finding that is one case of a problem which daemons observe has that problem's name.
 func (r Row) Name() string {
-	if r.Kind == "" && len(r.ToldBy) == 1 && r.Severity != Notice {
+	isCase := r.Severity != Notice || r.Mild
+	if r.Kind == "" && len(r.ToldBy) == 1 && isCase {
 		return NameOf(r.ToldBy[0])
 	}
 	return r.Code
