@@ -40,14 +40,19 @@ const (
 	reap      = `wait $! || true`
 )
 
+// startInNamespace starts a command as the first process of a pid namespace.
+func startInNamespace(command string) string {
+	return `unshare --pid --fork --mount-proc ` + command + ` &
+until victim=$(cat /proc/$!/task/$!/children); [ -n "$victim" ]; do sleep 0.01; done`
+}
+
 var crashes = []crash{
-	{"a Go worker", `./worker & victim=$!`, `kill -9 $victim`, reap},
+	{"a Go worker in a container", startInNamespace("./worker"), `kill -9 $victim`, reap},
 	{"the main process of the unit", startUnit, `kill -9 $victim`, stopUnit},
 	{"the unit's control group", startUnit, `echo 1 >/sys/fs/cgroup/system.slice/crawl.service/cgroup.kill`, stopUnit},
 	// It shares its control group with the shell, so only the namespace proves its end.
 	{"a namespace's first process", `command=$(sed -n 's/^ExecStart=//p' /etc/systemd/system/crawl.service)
-unshare --pid --fork --mount-proc $command &
-until victim=$(cat /proc/$!/task/$!/children); [ -n "$victim" ]; do sleep 0.01; done`, `kill -9 $victim`, reap},
+` + startInNamespace("$command"), `kill -9 $victim`, reap},
 }
 
 // TestAgentsGuide follows the guide to agents on three nodes and two further hosts, and kills members,

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 )
 
@@ -56,7 +57,13 @@ func TestGoPage(t *testing.T) {
 	}
 	// TestCounterService in conformance/ runs the fourth one.
 	worker, reader, owner := programs[0], programs[1], programs[2]
-	launch := func(program string) *process { return start(t, filepath.Base(program), exec.Command(program)) }
+	launch := func(program string) *process {
+		cmd := exec.Command(program)
+		if program == worker { // it does not set Watched, so the page asks for a container
+			cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID}
+		}
+		return start(t, filepath.Base(program), cmd)
+	}
 	muster := func(args ...string) string {
 		return run(t, toolLimit, append([]string{filepath.Join(in.Bin, "muster")}, args...)...)
 	}

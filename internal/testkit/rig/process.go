@@ -45,7 +45,10 @@ func Start(name string, cmd *exec.Cmd, log string) (*Process, error) {
 		defer file.Close()
 		cmd.Stderr = file
 	}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	if cmd.SysProcAttr == nil {
+		cmd.SysProcAttr = &syscall.SysProcAttr{}
+	}
+	cmd.SysProcAttr.Setpgid = true
 	done := make(chan struct{})
 	p := &Process{Name: name, Cmd: cmd, Log: log, Done: done, Started: time.Now()}
 	if err := cmd.Start(); err != nil {
