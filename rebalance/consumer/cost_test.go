@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"maps"
 	"net"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -221,8 +222,10 @@ func TestIdleConsumerFetchesSeldomAndNoticesASilentBrokerWithin20Seconds(t *test
 			l.silent = false
 			return l.fetches
 		}
-		if n := len(fetchesOfAMinute(false)); n > 5 {
-			t.Errorf("%d fetches in an idle minute", n)
+		idle := fetchesOfAMinute(false)
+		isOffBeat := func(at time.Time) bool { return at.Sub(at.Round(500*time.Millisecond)).Abs() > time.Millisecond }
+		if len(idle) == 0 || len(idle) > 5 || slices.ContainsFunc(idle, isOffBeat) {
+			t.Errorf("the fetches of an idle minute are at %v", idle)
 		}
 		// The client repeats the fetch on a new connection, after a pause of its own.
 		if sent := fetchesOfAMinute(true); len(sent) < 2 || sent[1].Sub(sent[0]) > 20*time.Second+maxRetryBackoff {

@@ -1,9 +1,7 @@
 package consumer_test
 
 import (
-	"bytes"
 	"context"
-	"encoding/binary"
 	"fmt"
 	"net"
 	"sync"
@@ -11,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -60,8 +59,15 @@ type tappedConn struct {
 }
 
 func (c *tappedConn) Write(request []byte) (int, error) {
-	isFetch := kmsg.Key(binary.BigEndian.Uint16(request[4:])) == kmsg.Fetch
-	if isFetch && bytes.Contains(request, binary.BigEndian.AppendUint32(nil, uint32(idleWait.Milliseconds()))) {
+	r := kbin.Reader{Src: request}
+	_, key, version, _ := r.Int32(), kmsg.Key(r.Int16()), r.Int16(), r.Int32()
+	r.NullableString() // the client id
+	fetch := kmsg.FetchRequest{Version: version}
+	if fetch.IsFlexible() {
+		kmsg.SkipTags(&r)
+	}
+	// A long fetch ends a little early, at a shared moment.
+	if key == kmsg.Fetch && fetch.ReadFrom(r.Src) == nil && int64(fetch.MaxWaitMillis) > (idleWait-time.Second).Milliseconds() {
 		c.tap.long.Store(c, true)
 	}
 	return c.Conn.Write(request)

@@ -240,9 +240,13 @@ func (c *conn) rewriteFetch(request []byte, r kbin.Reader, version int16) []byte
 	waitField := request[len(request)-len(r.Src):]
 	wait := time.Duration(r.Int32()) * time.Millisecond
 	long := c.links.beginFetch(c)
-	if !long && wait > shortWait {
-		binary.BigEndian.PutUint32(waitField, uint32(shortWait.Milliseconds()))
+	switch {
+	case !long:
+		wait = min(wait, shortWait)
+	case wait >= IdleWait:
+		wait = time.Until(time.Now().Add(wait).Truncate(idleMoments))
 	}
+	binary.BigEndian.PutUint32(waitField, uint32(wait.Milliseconds()))
 	r.Span(2 * 4) // the least and most bytes
 	if c.committed && version >= fetchIsolation && len(r.Src) > 0 {
 		request[len(request)-len(r.Src)] = client.ReadCommitted

@@ -24,6 +24,9 @@ import (
 const (
 	// IdleWait is how long a broker holds a long fetch.
 	IdleWait = 14 * time.Second
+	// A long fetch ends at a multiple of idleMoments on the wall clock. Sessions with the default timeout are
+	// renewed at those moments too, so a fleet's fetches cost a daemon no wake-ups of their own.
+	idleMoments = 500 * time.Millisecond
 	// fetchGrace is how long after that wait the response may come. The client would allow client.RetryLimit,
 	// and so notice a silent broker late. A daemon that stalls for longer loses its registration anyway.
 	fetchGrace = 6 * time.Second
