@@ -78,3 +78,44 @@ func TestRegistryDeleteInAFullEtcd(t *testing.T) {
 	}
 	wants(t, "keys", left, kept...)
 }
+
+// The root "/" may be shared with programs such as Kubernetes, whose keys are no znodes.
+func TestRegistryDeleteSparesOtherPrograms(t *testing.T) {
+	parallel(t)
+	endpoint := etcdtest.Start(t, nil)
+	st, err := etcdclient.Open(t.Context(), etcdclient.Options{Endpoints: []string{endpoint}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer st.Close()
+	plantZnode := func(path string) {
+		plant(t, st, path, "1", 0)
+		plant(t, st, "/zookeeper/stats"+path, "{}", 0)
+	}
+	for _, path := range []string{"/locks", "/locks/job", "/mixed/znode"} {
+		plantZnode(path)
+	}
+	plant(t, st, "/storm/clicks/partition_0", `{"topic":"clicks","partition":0,"offset":5}`, 0)
+	others := []string{"/locks-of-others", "/locks2", "/mixed/zz", "/registry/pods/web", "/single"}
+	for _, key := range others {
+		plant(t, st, key, "1", 0)
+	}
+
+	remove := "registry delete --execute --etcd-endpoints " + endpoint + " "
+	for path, first := range map[string]string{"/registry": "/registry/pods/web", "/mixed": "/mixed/zz", "/single": "/single"} {
+		mustCall(t, 1, remove+path, "another program", first, "etcdctl")
+	}
+	mustCall(t, 0, remove+"/locks", "deleted 2 nodes")
+	mustCall(t, 0, remove+"/mixed/znode", "deleted 1 node")
+	mustCall(t, 0, remove+"/storm", "deleted 1 node")
+
+	kvs, _, err := registry.List(t.Context(), st, "/", 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var left []string
+	for _, kv := range kvs {
+		left = append(left, kv.Key)
+	}
+	wants(t, "keys", left, others...)
+}

@@ -4,6 +4,7 @@ package foreign
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
@@ -24,7 +25,7 @@ func Find(ctx context.Context, st registry.Store, root registry.Root, limit int)
 	if root != "" {
 		return nil, nil
 	}
-	s := search{store: st, all: cursor{prefix: root.Prefix()}, stats: cursor{prefix: keys.ZooKeeperStat(root, "/")}}
+	s := newSearch(st, root.Prefix())
 	reported := map[string]bool{}
 	for from := root.Prefix(); len(found) < limit; {
 		kv, ok, err := s.seek(ctx, &s.all, from)
@@ -48,11 +49,40 @@ func Find(ctx context.Context, st registry.Store, root registry.Root, limit int)
 	return found, nil
 }
 
+// FindAt returns the first foreign key at or below key, or "" if there is none.
+func FindAt(ctx context.Context, st registry.Store, root registry.Root, key string) (string, error) {
+	if !registry.MayBeForeign(root, key) {
+		return "", nil
+	}
+	s, below := newSearch(st, key), key+"/"
+	for from := key; ; {
+		kv, ok, err := s.seek(ctx, &s.all, from)
+		switch {
+		case err != nil || !ok:
+			return "", err
+		case kv.Key == key || strings.HasPrefix(kv.Key, below):
+			if isForeign, err := s.isForeign(ctx, kv); err != nil || isForeign {
+				return kv.Key, err
+			}
+			from = kv.Key + "\x00"
+		case kv.Key < below: // A sibling such as key-2 sorts before the children.
+			from = below
+		default:
+			return "", nil
+		}
+	}
+}
+
 // A search reads at one revision, so that a node that is deleted meanwhile does not seem to lack its metadata.
 type search struct {
 	store      registry.Store
 	revision   int64
 	all, stats cursor
+}
+
+// newSearch begins a search of the keys with a prefix, at the root "/".
+func newSearch(st registry.Store, prefix string) *search {
+	return &search{store: st, all: cursor{prefix: prefix}, stats: cursor{prefix: keys.ZooKeeperStat("", prefix)}}
 }
 
 // A cursor has a page of the keys with a prefix.

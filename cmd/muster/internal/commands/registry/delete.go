@@ -13,13 +13,14 @@ import (
 	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/inspect/foreign"
 )
 
 func registryDeleteCommand() *cli.Command {
 	return &cli.Command{
 		Name: "delete", Usage: "delete a node of ZooKeeper clients and all below it, also when etcd is full", ArgsUsage: "PATH",
-		Description: "Refuses Muster's own keys, and keeps the nodes of live sessions. Any other key below --registry-root counts\n" +
-			"as a node, whoever wrote it. Without --execute, the command only counts the nodes.",
+		Description: "Refuses Muster's own keys, and at the root / those of other programs. Keeps the nodes of live sessions.\n" +
+			"Without --execute, the command only counts the nodes.",
 		Flags:  connect.Flags(&cli.BoolFlag{Name: "execute", Usage: "delete the nodes; this cannot be undone"}),
 		Action: registryDelete,
 	}
@@ -50,6 +51,14 @@ func registryDelete(ctx context.Context, c *cli.Command) error {
 			return err
 		case len(nodes) == 0:
 			return noKey(at)
+		}
+		other, err := foreign.FindAt(ctx, cl.Store, cl.Root, cl.Root.Key(at))
+		if err != nil {
+			return err
+		}
+		if other != "" {
+			return fmt.Errorf("delete %s: the key %s belongs to another program, because no ZooKeeper client has created it: "+
+				"name a path without such keys, or use etcdctl", safetext.Name(at), safetext.Name(other))
 		}
 		result := deletedNodes{Path: at, Nodes: len(nodes), Executed: c.Bool("execute")}
 		if result.Executed {
