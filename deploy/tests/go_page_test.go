@@ -112,6 +112,52 @@ func TestGoPage(t *testing.T) {
 	}
 }
 
+// TestReadmeWorker saves the README's program, and pastes the commands below it into two terminals.
+func TestReadmeWorker(t *testing.T) {
+	need(t, "ip")
+	readme := run(t, toolLimit, "cat", filepath.Join(in.Repo, "README.md"))
+	found := regexp.MustCompile("(?s)Save this as `~/([\\w.]+)`:\n\n```go\n(.*?)```\n.*?```sh\n(.*?)```").FindStringSubmatch(readme)
+	if found == nil {
+		t.Fatal("the README has no program with a name and commands")
+	}
+	home, commands := t.TempDir(), found[3]
+	writeFile(t, filepath.Join(home, found[1]), found[2], 0o644)
+
+	// Go keeps its settings and caches, which it would otherwise look for in the new home.
+	config, err := os.UserConfigDir()
+	if err != nil {
+		t.Fatal(err)
+	}
+	env := append(cleanEnvironment(), "HOME="+home, "XDG_CONFIG_HOME="+config, "PATH="+in.Bin+":"+os.Getenv("PATH"))
+	for _, name := range []string{"GOCACHE", "GOMODCACHE"} {
+		env = append(env, name+"="+strings.TrimSpace(run(t, toolLimit, "go", "env", name)))
+	}
+	paste := func(name, text string) *process {
+		cmd := exec.Command("bash", "-euc", text)
+		cmd.Dir, cmd.Env = in.Repo, env
+		p := start(t, name, cmd)
+		until(t, distLimit, name+" works", func() bool { return strings.Contains(p.stderr.String(), "working on shard") }, p)
+		return p
+	}
+	binary := filepath.Join(in.Bin, "muster")
+	muster := func(args ...string) string { return run(t, toolLimit, append([]string{binary}, args...)...) }
+
+	daemon := start(t, "daemon", exec.Command(binary, "server", "--data-dir", t.TempDir()))
+	until(t, patience, "the daemon is ready", func() bool { return strings.HasPrefix(daemon.stdout.String(), "ready") }, daemon)
+	first := paste("the first worker", commands)
+	second := paste("the second worker", commands[strings.Index(commands, "go run"):])
+	until(t, patience, "both workers own shards", func() bool { return len(ownersOf(t, muster, "crawl")) == 2 }, first, second)
+
+	// A terminal sends Ctrl-C to the whole process group.
+	if err := syscall.Kill(-second.Pid(), syscall.SIGINT); err != nil {
+		t.Fatal(err)
+	}
+	until(t, patience, "the first worker owns all shards", func() bool { return len(ownersOf(t, muster, "crawl")) == 1 }, first)
+	if history := muster("groups", "history", "crawl"); !strings.Contains(history, " left") {
+		t.Errorf("the second worker has not left in order:\n%s", history)
+	}
+}
+
 // ownersOf returns the owners of a group's partitions, or nil while one has none.
 func ownersOf(t *testing.T, muster func(...string) string, group string) map[string]bool {
 	t.Helper()

@@ -18,7 +18,6 @@ import (
 const aroundFragments = `package fragment
 import ("context"; "github.com/muster-io/muster/rebalance/consumer"; "github.com/muster-io/muster/rebalance/membership"; "github.com/muster-io/muster/registry"; "github.com/muster-io/muster/rebalance")
 var _ rebalance.Want
-var crawl func(ctx context.Context, shard int32, token int64) error
 var _ registry.Store
 var _ membership.Config
 var save func(context.Context, int64, []*consumer.Record) error
