@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -140,6 +141,19 @@ func (w *kafka4Walk) awaitNoLag() {
 
 const guideServer = "muster server --kafka kafka1:9092 --listen node1:9092 --listen-allow 10.0.0.0/8 --zookeeper-listen node1:2181 --zookeeper-allow 10.0.0.0/8"
 
+const guideInit = "muster cluster init --name prod --dir prod --kafka kafka1:9092 --zookeeper-from zk1:2181 --zookeeper-listen 2181 --zookeeper-allow 10.0.0.0/8 node1 node2 node3"
+
+// createClusterDirectory checks that the guide's cluster has the settings of its single daemon, with which the walk goes on.
+func (w *kafka4Walk) createClusterDirectory() {
+	w.words(guideInit) // its addresses are those of other hosts, so the command runs as it is printed
+	w.start("init", nil, nil, append([]string{w.muster}, strings.Fields(guideInit)[1:]...)...).exits(0, patience)
+	settings := readText(w.t, filepath.Join(w.dir, "prod/node2/muster.conf"))
+	for _, problem := range lacks(settings, `^kafka=kafka1:9092$`, `^zookeeper-from=zk1:2181$`, `^zookeeper-listen=.*:2181$`,
+		`^zookeeper-allow=10\.0\.0\.0/8$`, `^listen-allow=10\.0\.0\.0/8$`) {
+		w.t.Errorf("the settings of node2: %s", problem)
+	}
+}
+
 // Step 1.
 func (w *kafka4Walk) moveProducer() {
 	w.restartProducer(w.behind.direct)
@@ -149,6 +163,7 @@ func (w *kafka4Walk) moveProducer() {
 	if strings.Contains(out, "retention") {
 		w.t.Errorf("the status warns of the guide's retention:\n%s", out)
 	}
+	w.createClusterDirectory()
 	w.startServer(guideServer + " --zookeeper-from zk1:2181")
 	until(w.t, patience, "Muster lists the topic", func() bool { return lacks(w.do("muster topics list"), `^orders .*\bkafka\b`) == nil })
 
@@ -254,7 +269,11 @@ func (w *kafka4Walk) upgradeKafka() {
 // startNew starts Kafka's console consumer for the group, at kafka1 or node1.
 func (w *kafka4Walk) startNew(g *walkGroup, host string, options ...string) {
 	w.t.Helper()
-	argv := w.words("kafka-console-consumer.sh --bootstrap-server " + host + ":9092 --topic orders --group billing")
+	command := "kafka-console-consumer.sh --bootstrap-server " + host + ":9092 --topic orders --group billing"
+	if host == "kafka1" {
+		command = strings.Replace(command, "--group", "--from-beginning --group", 1)
+	}
+	argv := w.words(command)
 	argv[len(argv)-1] = g.name
 	g.consumer = g.read(w.start("new-"+g.name, nil, nil, append(argv, options...)...))
 }
