@@ -301,3 +301,20 @@ func TestNamesOnPages(t *testing.T) {
 		}
 	}
 }
+
+var (
+	// notProse matches what a page quotes from the product, and its comments.
+	notProse   = regexp.MustCompile("`[^`\n]*`|<!--.*?-->")
+	otherWords = regexp.MustCompile(`(?i)\b(findings?|troubles?|dangers?)\b`)
+)
+
+// The glossary has three words for "something is wrong": problem, obstacle and notice.
+func TestWordsForWhatIsWrong(t *testing.T) {
+	for _, page := range append(pagesIn(t, "."), "../README.md") {
+		for line := range strings.Lines(fence.ReplaceAllString(read(t, page), "")) {
+			if word := otherWords.FindString(notProse.ReplaceAllString(line, "")); word != "" {
+				t.Errorf("%s says %q, which the glossary does not have: %s", page, word, line)
+			}
+		}
+	}
+}

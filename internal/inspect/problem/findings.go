@@ -16,7 +16,7 @@ var ofDoctor = []Row{
 		Code:     "kafka-failing",
 		Severity: Error,
 		Means:    "the daemons cannot use a topic or a group in Kafka, so its clients wait",
-		Do:       "remove the cause that the finding names; if it names none, read the logs of Kafka's brokers",
+		Do:       "remove the named cause; if none is named, read the logs of Kafka's brokers",
 		ToldBy:   []string{"kafka"},
 	},
 	{
@@ -102,7 +102,7 @@ var ofDoctor = []Row{
 		Code:     "check-timed-out",
 		Severity: Warning,
 		Means:    "some checks got no answer in time, so problems may be missing",
-		Do:       "run the doctor again; if it stays, remove the other findings, and then check the processors and disks of the daemons and of Kafka",
+		Do:       "run the doctor again; if it stays, remove the other problems, and then check the processors and disks of the daemons and of Kafka",
 	},
 	{
 		Code:     "state-unknown-leader",
@@ -133,7 +133,7 @@ var ofDoctor = []Row{
 		Code:     "transaction-hanging",
 		Severity: Error,
 		Means:    "a partition has an open transaction that no coordinator knows, as after a restore, so readers of committed records and compaction stop there for ever",
-		Do:       "run the command in the finding, with --command-config if the listener needs a login; then run the doctor again, which shows only a partition's oldest transaction",
+		Do:       "run the printed command, with --command-config if the listener needs a login; then run the doctor again, which shows only a partition's oldest transaction",
 	},
 	{
 		Code:     "unreadable-access-record",
@@ -187,7 +187,7 @@ var ofDoctor = []Row{
 		Code:     "backup-failing",
 		Severity: Warning,
 		Means:    "a daemon's last automatic backup has failed, so a restore would lose more than one interval",
-		Do:       "mend the named cause, or restart the daemon with another --backup-dir; the finding ends with the next backup",
+		Do:       "mend the named cause, or restart the daemon with another --backup-dir; the problem ends with the next backup",
 	},
 	{
 		Code:     "profile-expiring",

@@ -32,8 +32,8 @@ func Flags() []cli.Flag {
 	return connect.Flags(
 		&cli.BoolFlag{Name: "fix", Usage: "repair what can be repaired without loss, after showing it and asking"},
 		&cli.BoolFlag{Name: "yes", Usage: "with --fix: repair without asking"},
-		&cli.StringSliceFlag{Name: "only", Config: cmdline.Trimmed(), Usage: "with --fix: repair only findings of this `CODE`, even if the repair loses data; may be repeated"},
-		&cli.DurationFlag{Name: "settle", Value: doctor.DefaultSettle, Usage: "how long a possible problem must last unchanged to count as a finding"},
+		&cli.StringSliceFlag{Name: "only", Config: cmdline.Trimmed(), Usage: "with --fix: repair only problems of this `CODE`, even if the repair loses data; may be repeated"},
+		&cli.DurationFlag{Name: "settle", Value: doctor.DefaultSettle, Usage: "how long a suspicious state must last unchanged to count as a problem"},
 	)
 }
 

@@ -25,7 +25,7 @@ import (
 
 func acceptCommand() *cli.Command {
 	flags := []cli.Flag{
-		&cli.StringFlag{Name: "finding", Usage: "accept `FINDING`: " + strings.Join(survey.Acceptable(), ", ")},
+		&cli.StringFlag{Name: "finding", Usage: "accept the loss or obstacle of this `NAME`: " + strings.Join(survey.Acceptable(), ", ")},
 		&cli.StringSliceFlag{Name: "move", Config: cmdline.Trimmed(), Usage: "with --finding " + survey.Skipped + ": only the move at `TIME`, as verify prints it in its advice"},
 		&cli.StringSliceFlag{Name: "client", Config: cmdline.Trimmed(), Usage: "with --finding " + cutover.OldClientFinding + ": only the client `ID@HOST`, as finish prints it; may be given more than once"},
 		&cli.StringSliceFlag{Name: "former-topic", Config: cmdline.Trimmed(), Usage: "state that the groups no longer read `TOPIC`; may be given more than once"},
@@ -34,9 +34,9 @@ func acceptCommand() *cli.Command {
 		eachgroup.MatchFlag(),
 	}
 	return &cli.Command{
-		Name: "accept", ArgsUsage: "[GROUP…]", Usage: "let a finding no longer fail verify and finish; without flags, list what is accepted",
-		Description: `It records who has accepted the finding, and when. A later finding of the same kind fails again. No offset changes, and the
-copies go on. A former topic is no gap and no lag until a member subscribes to it again. The finding ` + cutover.ShortRetention + `
+		Name: "accept", ArgsUsage: "[GROUP…]", Usage: "let a loss or an obstacle no longer fail verify and finish; without flags, list what is accepted",
+		Description: `It records who has accepted what, and when. A later loss or obstacle of the same kind fails again. No offset changes, and the
+copies go on. A former topic is no gap and no lag until a member subscribes to it again. The obstacle ` + cutover.ShortRetention + `
 is about all groups, and takes none as an argument. Nor does ` + cutover.OldClientFinding + `, which stays accepted until the client's next request.`,
 		Flags:  connect.Flags(append(flags, settings.ZooKeeperLoginFlags()...)...),
 		Action: acceptFinding,

@@ -17,7 +17,7 @@ import (
 func registryRepairCommand() *cli.Command {
 	return &cli.Command{
 		Name: "repair", Usage: "correct or delete a key that the doctor reports and cannot repair safely", ArgsUsage: "KEY",
-		Description: "Takes only the key of a finding unreadable-record, unreadable-name or stand-ins-without-coordinator.\n" +
+		Description: "Takes only the key of a problem unreadable-record, unreadable-name or stand-ins-without-coordinator.\n" +
 			"For the last, --delete removes all proxy members of the group. The change cannot be undone.",
 		Flags: append([]cli.Flag{
 			&cli.StringFlag{Name: "value", Usage: "replace an unreadable value with `TEXT`"},
