@@ -180,7 +180,7 @@ func TestMigrateNobody(t *testing.T) {
 	for _, command := range []string{"migrate nobody", "migrate advance nobody", "migrate rollback nobody", "migrate nobody --dry-run", "migrate rollback nobody --dry-run"} {
 		out := p.ends(1, "offsets "+command)
 		says(t, out, "there is no such group")
-		if strings.Contains(out, "stopped in") {
+		if strings.Contains(out, "migration unfinished") {
 			t.Errorf("%s names a phase of a group that does not exist:\n%s", command, out)
 		}
 	}

@@ -396,10 +396,10 @@ func changeBesideClientsOfKafka(g frontedGroup) {
 	g.offsets(0, "release G", "clients at Kafka are already using it", named)
 
 	g.setInRegistry(5, 4)
-	g.offsets(1, "migrate G", "its offsets cannot be changed: "+named, "stopped in registry")
+	g.offsets(1, "migrate G", "its offsets cannot be changed: "+named, "migration unfinished, in phase registry")
 	g.setInRegistry(2, 4)
 	unregister := g.register("old-1")
-	g.offsets(1, "migrate G", "Kafka would refuse the commits of the members here: "+named, "stopped in registry")
+	g.offsets(1, "migrate G", "Kafka would refuse the commits of the members here: "+named, "migration unfinished, in phase registry")
 	unregister()
 	g.offsets(0, "migrate G --force ahead", "phase registry -> topic")
 	g.offsets(1, "migrate rollback G", "would not reach the registry: "+named)

@@ -19,6 +19,6 @@ func (cl *Client) AwaitCopies(ctx context.Context, c *cli.Command, groups ...str
 // ExplainCopies precedes an output in which a group's copies in Kafka appear as no offsets.
 func (cl *Client) ExplainCopies(ctx context.Context, c *cli.Command, group string) {
 	if !output.WantsData(c) && cutover.HasHiddenCopies(ctx, cl.Store, cl.Root, group) {
-		output.Notice(c, "note: Kafka's tools show Muster's copies of this group's offsets; this command does not count them as commits in Kafka")
+		output.Notice(c, "note: Muster keeps copies of this group's offsets in Kafka; Kafka's tools show them, and this command leaves them out")
 	}
 }

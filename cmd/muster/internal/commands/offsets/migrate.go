@@ -222,7 +222,7 @@ func migrationText(r *migrate.Result) string {
 	now := phaseName(r.Phase, r.To)
 	switch {
 	case !r.Done:
-		return "stopped in " + now
+		return "migration unfinished, in phase " + now
 	case r.Phase == r.Before:
 		return "stays in " + now
 	}
