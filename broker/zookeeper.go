@@ -106,7 +106,8 @@ func (d *Daemon) assembleZooKeeper() {
 		Memory:         memoryLimit(),
 		CreateTopic:    d.zk.createTopic,
 		KafkaSettings:  d.kafkaTopicSettings,
-		Offsets:        d.offsets, Cutover: gate, Upstream: kafka, ReadOld: d.oldZooKeeper.Read, Mode: d.zooKeeperMode, Metrics: d.metrics, Logger: d.log,
+		Offsets:        d.offsets, Cutover: gate, Upstream: kafka, Mode: d.zooKeeperMode, Metrics: d.metrics, Logger: d.log,
+		ReadOld: d.oldZooKeeper.Read, ReadOldUnrooted: d.oldZooKeeper.ReadUnrooted,
 	})
 }
 

@@ -150,7 +150,7 @@ func (c *Conn) Close() {
 func (c *Conn) Path(path string) string { return c.chroot + path }
 
 // Unrooted returns the same session without its chroot.
-func (c *Conn) Unrooted() *Conn {
+func (c *Conn) Unrooted() Reader {
 	whole := *c
 	whole.chroot = ""
 	return &whole

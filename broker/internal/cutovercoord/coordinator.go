@@ -31,6 +31,7 @@ const (
 // ZooKeeper is a session in the old ZooKeeper; see oldzk.Conn.
 type ZooKeeper interface {
 	oldzk.Reader
+	Unrooted() oldzk.Reader
 	Watch(path string, changed func()) ([]string, error)
 	Touch(path string) (version int32, err error)
 	Multi(ops ...oldzk.Op) error

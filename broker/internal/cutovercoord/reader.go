@@ -73,6 +73,15 @@ func (r *Reader) offer(ctx context.Context, s sessionOrError) {
 
 // Read calls f with the session. It returns within a few seconds.
 func (r *Reader) Read(ctx context.Context, f func(oldzk.Reader) error) error {
+	return r.useSession(ctx, func(s ZooKeeper) error { return f(s) })
+}
+
+// ReadUnrooted is Read for paths that begin at ZooKeeper's root instead of Kafka's chroot.
+func (r *Reader) ReadUnrooted(ctx context.Context, f func(oldzk.Reader) error) error {
+	return r.useSession(ctx, func(s ZooKeeper) error { return f(s.Unrooted()) })
+}
+
+func (r *Reader) useSession(ctx context.Context, f func(ZooKeeper) error) error {
 	ctx, cancel := context.WithTimeout(ctx, readLimit)
 	defer cancel()
 	for {

@@ -119,6 +119,8 @@ var errNoSession = errors.New("connect to ZooKeeper: no session")
 
 func (s *session) Close() { s.close() }
 
+func (s *session) Unrooted() oldzk.Reader { return s }
+
 // call runs f on the tree, through the daemon's network.
 func (s *session) call(what string, f func(*tree) error) error {
 	w := s.d.w

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-io/muster/internal/oldzk"
 	"github.com/muster-io/muster/internal/oldzk/extra"
 	"github.com/muster-io/muster/internal/zkport/zkpath"
+	"github.com/muster-io/muster/registry"
 )
 
 // Flink's first read looks like a lag monitor's. The monitor must move nothing, and Flink would take a
@@ -64,6 +65,9 @@ func (c *conn) readOld(req *request, lists bool) bool {
 	case !t.side(g.group).OffsetsThere(), err == nil && old.stat == nil:
 		return false
 	case err != nil:
+		if registry.HasSpoutName(path) {
+			c.noteUnread(path)
+		}
 		c.failOldRead(req, err)
 		return true
 	}

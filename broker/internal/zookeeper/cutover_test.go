@@ -142,7 +142,7 @@ func (old oldTree) ACL(path string) ([]gozk.ACL, error) {
 
 func (s *shop) outsider(t *testing.T, old oldTree, gate gateFunc) *zk.Client {
 	read := func(_ context.Context, f func(oldzk.Reader) error) error { return f(old) }
-	return startServer(t, zookeeper.Options{Store: s.store, Cutover: gate, ReadOld: read}).client()
+	return startServer(t, zookeeper.Options{Store: s.store, Cutover: gate, ReadOld: read, ReadOldUnrooted: read}).client()
 }
 
 func TestLookGetsTheOldZooKeepersOffsets(t *testing.T) {

@@ -118,6 +118,15 @@
 //   - Its first change of an offset has an idle group taken. While consumers are registered in the old
 //     ZooKeeper, the change is refused (error -102).
 //
+// # Spouts of Storm
+//
+// A spout that finds no offset, or gets an error, begins at its startOffsetTime. The port refuses the commits
+// that would make that skip last (error -102). Storm then restarts the worker, which reads its offsets again.
+//
+//   - While a daemon has --zookeeper-from, a spout cannot create an offset that the old ZooKeeper has, until
+//     "muster cutover copy-spout" has copied it. If the old ZooKeeper does not answer, the connection closes.
+//   - A session cannot set an offset that was copied after the session began.
+//
 // # Positions beside a Kafka group
 //
 // An application may be a member of a Kafka group and keep its own position in the offset nodes of

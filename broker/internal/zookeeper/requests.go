@@ -128,6 +128,9 @@ func (c *conn) write(items ...operation) ([]result, error) {
 		if err := cmp.Or(c.takeForWrite(o), c.permitDeletion(o), c.createOldDirs(o)); err != nil {
 			return nil, err
 		}
+		if err := c.refuseUncopiedSpout(o); err != nil {
+			return nil, err
+		}
 	}
 	if err := c.supersedeTopic(items); err != nil {
 		return nil, err

@@ -124,6 +124,11 @@ func (t *tree) admitUser(s *session, o operation, z znode) error {
 	if after != before && !s.may(after) {
 		return errNoAuth
 	}
+	return nil
+}
+
+// spareUnread refuses to set an offset that the client has failed to read; see noteUnread.
+func (t *tree) spareUnread(s *session, o operation, z znode) error {
 	if o.op == opSetData && len(s.unread) > 0 && s.unread[t.offsetID(z.path)] && t.member(t.inGroup(z.path).group, s.id) == "" {
 		return errNoAuth.because("the client was refused this offset, and has not read it since; restart the client")
 	}

@@ -1,6 +1,7 @@
 package zookeeper
 
 import (
+	"cmp"
 	"strings"
 
 	"github.com/muster-io/muster/internal/access/audit"
@@ -38,7 +39,7 @@ func (p *plan) admit(s *session, o operation, z znode) error {
 	if z.fixed || g.isHidden() || g.dir == "protocol" {
 		return errNoAuth.because("only Muster changes this node")
 	}
-	if err := t.admitUser(s, o, z); err != nil || g.group == "" {
+	if err := cmp.Or(t.admitUser(s, o, z), t.spareUnread(s, o, z), t.spareCopiedSpout(s, o, z)); err != nil || g.group == "" {
 		return err
 	}
 	if z.inert {

@@ -62,6 +62,8 @@ type Options struct {
 	Upstream      Upstream
 	// ReadOld calls a function with a session in the old ZooKeeper. It is required with Cutover.
 	ReadOld func(context.Context, func(oldzk.Reader) error) error
+	// ReadOldUnrooted is ReadOld without Kafka's chroot, which a spout of Storm does not use.
+	ReadOldUnrooted func(context.Context, func(oldzk.Reader) error) error
 	Metrics prometheus.Registerer
 	Logger  *slog.Logger
 }

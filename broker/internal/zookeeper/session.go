@@ -1,6 +1,7 @@
 package zookeeper
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -25,6 +26,8 @@ type session struct {
 	// fence is the revision at which the connection wrote the session's record. A later
 	// connection writes it again, which stops the writes of this one.
 	fence int64
+	// began is the revision at which the session's first connection wrote that record.
+	began int64
 	// claimed has the owner keys that the client believes it has. The replica's lock guards it.
 	claimed    map[string]bool
 	timeout    time.Duration
@@ -93,6 +96,7 @@ func (c *conn) attach(ctx context.Context, h *handshake) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	c.fence = fence
+	c.began = cmp.Or(c.began, fence)
 	if err := r.tree.checkFence(&c.session); err != nil {
 		return err
 	}
@@ -161,6 +165,7 @@ func (c *conn) resume(ctx context.Context, h *handshake) error {
 		return errHungUp
 	}
 	c.id, c.fence, c.timeout = h.session, kv.ModRevision, time.Duration(record.TimeoutMs)*time.Millisecond
+	c.began = kv.CreateRevision
 	return nil
 }
 

@@ -140,6 +140,33 @@ func PathAtMuster(root registry.Root, path string) string {
 	return root.Prefix() + inRoot
 }
 
+// FindOld returns the path of the spout in the old ZooKeeper that has an offset for a node of Muster's ZooKeeper port,
+// or "" if there is none. That spout has the same path, or one that PathAtMuster turns into it. old has no chroot.
+func FindOld(old oldzk.Reader, root registry.Root, node string) (string, error) {
+	dir, name, _ := strings.CutLast(node, "/")
+	if _, err := ParsePath(dir); err != nil {
+		return "", nil // no command copies such a path
+	}
+	inRoot := strings.TrimPrefix(dir, string(root))
+	moved := strings.TrimPrefix(inRoot, "/spouts")
+	paths := []string{dir}
+	for _, other := range []string{inRoot, moved, string(root) + moved} {
+		if strings.HasPrefix(other, "/") && PathAtMuster(root, other) == dir && !slices.Contains(paths, other) {
+			paths = append(paths, other)
+		}
+	}
+	for _, oldPath := range paths {
+		n, err := oldzk.Read(old, oldPath+"/"+name)
+		if err != nil {
+			return "", err
+		}
+		if registry.SpoutTopic(n.Path, n.Value) != "" {
+			return oldPath, nil
+		}
+	}
+	return "", nil
+}
+
 // groupDirs returns the directories of a group to which no spout is copied. The list must not follow package
 // layout, or a spout that an earlier release has copied would be looked for at another path.
 func groupDirs() []string {

@@ -31,6 +31,13 @@ func TestPathAtMuster(t *testing.T) {
 				t.Errorf("with root %q, %s is at %s, want %s", c[0], path, got, c[2])
 			}
 		}
+		// The port finds the spout whether or not its zkRoot was changed, and takes no other for it.
+		old := tree{values: map[string]string{c[1] + "/partition_0": `{"topic":"t","partition":0,"offset":7}`}}
+		for node, want := range map[string]string{c[1] + "/partition_0": c[1], c[2] + "/partition_0": c[1], c[2] + "/partition_1": "", c[2] + "2/partition_0": ""} {
+			if got, err := FindOld(old, registry.Root(c[0]), node); got != want || err != nil {
+				t.Errorf("with root %q, the old spout of %s is %q, %v; want %q", c[0], node, got, err, want)
+			}
+		}
 	}
 }
 
