@@ -7,18 +7,22 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/go-zookeeper/zk"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 // Storm's spout moves from ZooKeeper to three daemons, outlasts a killed one, and hands over to a
-// consumer of Kafka, as the guide says. Neither move skips or repeats a record.
+// consumer of Kafka, as the guide says. Neither move skips or repeats a record, although the
+// spout is first submitted without the copy of its offsets.
 func TestAppsStorm(t *testing.T) {
 	soakOnly(t, "runs Storm")
 	const path = "/kafkastorm/clicks"
+	const fromStart, fromEnd = "-2", "-1"
 	b := newSandbox(t)
 	r := &appRun{sandbox: b, jdk: java8(b)}
 	storm := &app{name: "clicks", class: "StormApp", jars: newPeer(b, "apps", "-Pstorm")}
@@ -39,7 +43,7 @@ func TestAppsStorm(t *testing.T) {
 	}
 
 	r.produce()
-	storm.args = []string{"127.0.0.1", oldPort, oldPort}
+	storm.args = []string{"127.0.0.1", oldPort, oldPort, fromStart}
 	r.launch(storm, r.kafka.zookeeper, r.kafka.direct)
 	awaitCommit(r.kafka.zookeeper)
 	storm.runs[0].Kill()
@@ -55,6 +59,25 @@ func TestAppsStorm(t *testing.T) {
 	r.daemons.startAll()
 	first, last := r.daemons.nodes[0], r.daemons.nodes[2]
 	first.tool("acls", "create", "--user", "ANONYMOUS", "--operation", "read", "--topic", appTopic) // a spout has no group
+
+	r.produce() // the backlog
+	storm.args = []string{strings.Join(hosts, ","), port, oldPort, fromEnd}
+	hasty := &app{name: storm.name, class: storm.class, jars: storm.jars, args: storm.args}
+	r.startApp(hasty, strings.Join(addresses, ","), r.daemons.kafka)
+	until(t, javaPatience, "the commit of the spout without offsets ends its worker", func() bool {
+		if len(hasty.read()) == 0 { // only a record after its start makes it commit
+			r.produce()
+		}
+		time.Sleep(time.Second)
+		return !hasty.runs[0].Running()
+	})
+	if hasty.read()[20] > 0 || !strings.Contains(hasty.runs[0].everything(), "NoAuth for "+path) {
+		t.Errorf("the spout has not begun at the end, or has ended for another reason:\n%s", hasty.runs[0].everything())
+	}
+	if !slices.ContainsFunc(r.daemons.nodes, func(n *cluster) bool { return n.daemon.timesLogged("muster cutover copy-spout "+path) > 0 }) {
+		t.Error("no daemon's log names the command that copies the offsets")
+	}
+
 	status := b.start("status", nil, nil, first.muster, "cutover", "status", "--etcd-endpoints", first.etcd)
 	status.exits(1, patience)
 	if out := readText(t, status.stdout); !strings.Contains(out, "muster cutover copy-spout "+path) {
@@ -62,8 +85,6 @@ func TestAppsStorm(t *testing.T) {
 	}
 	t.Logf("%s%s%s%s", readText(t, status.stdout), readText(t, status.stderr), asInGuide(first, "cutover copy-spout "+path), first.tool("cutover", "status"))
 
-	r.produce()
-	storm.args = []string{strings.Join(hosts, ","), port, oldPort}
 	r.launch(storm, strings.Join(addresses, ","), r.daemons.kafka)
 	for i, n := range r.daemons.nodes {
 		n.daemon.Kill()

@@ -167,12 +167,17 @@ func (r *appRun) produce() {
 // launch starts an application, and waits until it has read all records.
 func (r *appRun) launch(a *app, zookeeper, brokers string) {
 	r.t.Helper()
+	r.startApp(a, zookeeper, brokers)
+	r.awaitAllRead(a, "at "+zookeeper)
+}
+
+func (r *appRun) startApp(a *app, zookeeper, brokers string) {
+	r.t.Helper()
 	logging := a.jars.file("log4j.properties", rig.Log4j("WARN", "%d{ABSOLUTE} %p %c{1} %m%n")...)
 	a.jars.options = []string{"-Xmx600m", "-Xverify:none", "-Dlog4j.configuration=file:" + logging, "-Djava.io.tmpdir=" + r.dir}
 	argv := a.jars.java(a.class, append([]string{zookeeper, brokers, a.name, appTopic}, a.args...)...)
 	argv[0] = filepath.Join(r.jdk, "bin/java")
 	a.runs = append(a.runs, r.start(a.name, nil, nil, append([]string{"env", "SPARK_LOCAL_IP=127.0.0.1"}, argv...)...))
-	r.awaitAllRead(a, "at "+zookeeper)
 }
 
 // resume launches an application at the daemons, where it must repeat no record.

@@ -64,8 +64,8 @@ type Options struct {
 	ReadOld func(context.Context, func(oldzk.Reader) error) error
 	// ReadOldUnrooted is ReadOld without Kafka's chroot, which a spout of Storm does not use.
 	ReadOldUnrooted func(context.Context, func(oldzk.Reader) error) error
-	Metrics prometheus.Registerer
-	Logger  *slog.Logger
+	Metrics         prometheus.Registerer
+	Logger          *slog.Logger
 }
 
 // A Server serves ZooKeeper clients.

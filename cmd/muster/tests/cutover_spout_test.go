@@ -56,6 +56,8 @@ func TestSpoutsMoveToMusterAndOnToKafka(t *testing.T) {
 	old := dialPort(t, standIn.ZooKeeperAddress())
 	e := oldEstate{frontedGroup: startFronted(t), conn: old.Conn, address: standIn.ZooKeeperAddress() + oldChroot}
 	here := dialPort(t, e.daemon.ZooKeeperAddress())
+	// Only a spout that has started after a copy may overwrite it.
+	newSpout := func() zooKeeperPort { return dialPort(t, e.daemon.ZooKeeperAddress()) }
 	e.set("/cluster/id", `{"version":"1","id":"`+frontedClusterID+`"}`)
 	e.set("/brokers/topics/orders", `{"topic_id":"x","partitions":{"0":[1],"1":[1]}}`)
 	const clicks, inChroot, inGroups = "/kafkastorm/clicks", "/old/consumers/audit", "/consumers/50%+off"
@@ -95,14 +97,14 @@ func TestSpoutsMoveToMusterAndOnToKafka(t *testing.T) {
 
 	// The topology was still running in ZooKeeper, and another has run ahead at Muster.
 	old.commit(clicks, 0, 5)
-	here.commit(clicks, 1, 9)
+	newSpout().commit(clicks, 1, 9)
 	spouts(1, inGroups+" muster count[orders] 1", clicks+" zookeeper count[orders] 2", inChroot+" muster count[orders] 1")
 	e.muster(0, "cutover copy-spout "+clicks+" ZK ETCD", "1 offset written, 0 unchanged, 1 kept", "skipped up to 5 records")
 	here.await(clicks, 1, 9)
 	e.muster(0, "cutover copy-spout "+clicks+" ZK ETCD --backwards", "1 offset written, 1 unchanged, 0 kept")
 	here.await(clicks, 1, 4)
 
-	here.commit(clicks, 1, 6)
+	newSpout().commit(clicks, 1, 6)
 	e.muster(2, "offsets import --spout "+clicks+" ETCD", "needs one --group")
 	e.muster(0, "offsets import --spout "+clicks+" --group clicks ETCD", "2 offsets written")
 	e.group("clicks").inKafka("[5 6], 0 members")

@@ -13,10 +13,11 @@ import org.apache.storm.topology.base.BaseBasicBolt;
 import org.apache.storm.tuple.Tuple;
 
 /**
- * The spout of storm-kafka in a local cluster. Usage: StormApp ZOOKEEPER BROKERS ID TOPIC HOSTS PORT STORM-PORT
+ * The spout of storm-kafka in a local cluster. Usage: StormApp ZOOKEEPER BROKERS ID TOPIC HOSTS PORT STORM-PORT START
  *
  * <p>It finds the brokers in ZOOKEEPER. The ZooKeeper at the comma-separated HOSTS and PORT has the spout's
  * offsets below /kafkastorm, and the one at STORM-PORT of 127.0.0.1 has Storm's own state.
+ * START is the spout's startOffsetTime: -2 for the log's start, and -1 for its end.
  */
 public class StormApp {
     /** Prints each value. */
@@ -38,6 +39,7 @@ public class StormApp {
         spout.scheme = new SchemeAsMultiScheme(new StringScheme());
         spout.zkServers = Arrays.asList(args[4].split(","));
         spout.zkPort = Integer.valueOf(args[5]);
+        spout.startOffsetTime = Long.parseLong(args[7]);
         TopologyBuilder topology = new TopologyBuilder();
         topology.setSpout("kafka", new KafkaSpout(spout), 2);
         topology.setBolt("print", new Print()).shuffleGrouping("kafka");
