@@ -4,6 +4,10 @@
 //
 // # Deliveries
 //
+// A group begins to read a partition at its first fetch there, at the offset that share.auto.offset.reset
+// names. Unlike in Kafka, the default is earliest, so a group that sets nothing skips no record. Before that
+// fetch the partition has no start offset and no lag.
+//
 // An acknowledgement takes effect, and is answered, when it is on disk. The acknowledgements of one
 // request for one partition succeed or fail together. A member whose lock has run out gets
 // INVALID_RECORD_STATE, unless the start offset has already passed the record. After a timeout or a

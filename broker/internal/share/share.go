@@ -41,8 +41,8 @@ type Reset int8
 
 // The values of share.auto.offset.reset.
 const (
-	ResetLatest Reset = iota
-	ResetEarliest
+	ResetEarliest Reset = iota
+	ResetLatest
 	ResetByDuration
 )
 

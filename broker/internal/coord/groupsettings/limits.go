@@ -104,7 +104,8 @@ func (l Limits) All() []Setting {
 		boolean(copyRecord, "false", "Whether a dead letter has the key and value of its record"),
 		text(deadLetterTopic, "", checkDeadLetterTopic, "The topic that gets a dead letter for each record that is rejected or reaches the delivery limit"),
 		number("share"+assignmentInterval, l.Share.Assignment.millis(), assignment),
-		text(offsetReset, "latest", checkReset, "Where the share group begins to read a partition: latest, earliest, or a time ago, such as by_duration:PT1H"),
+		// Kafka's default is latest, which skips the records that were written before the group's first fetch.
+		text(offsetReset, "earliest", checkReset, "Where the share group begins to read a partition: earliest, latest, or a time ago, such as by_duration:PT1H"),
 		number(deliveryLimit, l.DeliveryLimit, "How often a record is delivered before the share group dead-letters it"),
 		number("share"+heartbeatInterval, l.Share.Heartbeat.millis(), heartbeat),
 		text(isolation, "read_uncommitted", either("read_uncommitted", "read_committed"), "Whether the share group gets the records of open and aborted transactions"),

@@ -15,12 +15,12 @@ func TestDeliverySettings(t *testing.T) {
 	if !slices.IsSortedFunc(l.All(), func(a, b Setting) int { return strings.Compare(a.Name, b.Name) }) {
 		t.Error("the settings are not sorted")
 	}
-	if got, want := l.settings(nil).delivery, (share.Settings{LockDuration: 30 * time.Second, DeliveryLimit: 5, MaxLocks: 2000, Renew: true}); got != want {
+	if got, want := l.settings(nil).delivery, (share.Settings{LockDuration: 30 * time.Second, DeliveryLimit: 5, MaxLocks: 2000, Renew: true, Reset: share.ResetEarliest}); got != want {
 		t.Errorf("the defaults are %+v", got)
 	}
 	own, err := l.Resolve(map[string]string{lockDuration: "15000", deliveryLimit: " 2", maxLocks: "100", renew: "FALSE", isolation: "read_committed",
-		offsetReset: "earliest", deadLetterTopic: "dlq.a ", copyRecord: "True"})
-	want := share.Settings{LockDuration: 15 * time.Second, DeliveryLimit: 2, MaxLocks: 100, ReadCommitted: true, Reset: share.ResetEarliest, DeadLetterTopic: "dlq.a", CopyRecord: true}
+		offsetReset: "latest", deadLetterTopic: "dlq.a ", copyRecord: "True"})
+	want := share.Settings{LockDuration: 15 * time.Second, DeliveryLimit: 2, MaxLocks: 100, ReadCommitted: true, Reset: share.ResetLatest, DeadLetterTopic: "dlq.a", CopyRecord: true}
 	if got := l.settings(own).delivery; err != nil || got != want {
 		t.Errorf("got %+v, %v", got, err)
 	}
