@@ -169,6 +169,7 @@ func TestLimitedProfilesRunNoCommandThatWrites(t *testing.T) {
 
 	admin := n.open(t, "admin")
 	plant(t, admin, "/old-app", "x", 0)
+	plant(t, admin, "/zookeeper/stats/old-app", "{}", 0) // which makes it a znode
 	plant(t, admin, "/config/groups/bad", "{", 0)
 	plant(t, admin, "/cluster/daemons/7", `{"version":1,"host":"gone","port":9092}`, 0)
 	plant(t, admin, "/consumers/dual/offsets/orders/1-0", "0", 0)
