@@ -270,7 +270,11 @@ muster cluster init --name prod --dir prod node1 node2 node3
 # In front of Kafka, for consumers that leave its ZooKeeper
 muster cluster init --name prod --dir prod node1 node2 node3 \
   --kafka kafka1:9092 --zookeeper-from zk1:2181/kafka \
-  --zookeeper-listen 2181 --zookeeper-allow 10.1.0.0/16`,
+  --zookeeper-listen 2181 --zookeeper-allow 10.1.0.0/16
+# On hosts where the usual ports are taken
+muster cluster init --name prod --dir prod node1 node2 node3 \
+  --listen 19092 --listener 19093 --http 18080 \
+  --etcd-listen-client 12379 --etcd-listen-peer 12380`,
 
 	"muster cluster add": `
 # One more node

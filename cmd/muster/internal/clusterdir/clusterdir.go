@@ -197,13 +197,13 @@ func (d *Dir) Command(words string) string {
 	return "muster cluster " + words + " --dir " + safetext.ShellWord(d.Path)
 }
 
-// Init writes the directory. Each node gets the settings, and a copy of the files that they name.
-// state is the nodes' --etcd-initial-cluster-state.
-func (d *Dir) Init(settings []Setting, state string) error {
+// Init writes the directory. Each node gets the ports, the settings, and a copy of the files that they name.
+// ports has a number for each of DefaultPorts. state is the nodes' --etcd-initial-cluster-state.
+func (d *Dir) Init(ports []Port, settings []Setting, state string) error {
 	if exists(d.file(stateFile)) {
 		return fmt.Errorf("%s already has a cluster: change it with muster cluster add or muster cluster renew, or choose another --dir", d.Path)
 	}
-	config, files, err := d.firstConfig(settings)
+	config, files, err := d.firstConfig(ports, settings)
 	if err != nil {
 		return err
 	}
@@ -366,7 +366,7 @@ func (d *Dir) saveMembers(state string) error {
 		profiles = append(profiles, d.file(name))
 	}
 	for _, n := range d.Nodes {
-		members = append(members, n.Member()+"="+etcdURL(n.Host, peerPort))
+		members = append(members, n.Member()+"="+d.etcdURL(n, peerPort))
 		profiles = append(profiles, d.file(n.Host, NodeProfile))
 	}
 	for _, n := range d.Nodes {
@@ -376,8 +376,9 @@ func (d *Dir) saveMembers(state string) error {
 			return err
 		}
 	}
+	endpoints := Setting{Name: "etcd-endpoints", Value: d.endpoints()}
 	for _, name := range profiles {
-		err := editFile(name, Setting{Name: "etcd-endpoints", Value: d.endpoints()})
+		err := editFile(name, endpoints)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) { // a profile may have been moved to its user
 			return err
 		}

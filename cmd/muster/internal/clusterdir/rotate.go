@@ -409,7 +409,7 @@ func Salvage(path string) (*Dir, error) {
 		n.ID, _ = strconv.Atoi(values["broker-id"]) // the next check fails without it
 		members := values["etcd-initial-cluster"]
 		d.Name, d.absent = values["cluster-name"], append(d.absent, parseMembers(members)...)
-		if !strings.Contains(members, n.Member()+"="+etcdURL(n.Host, "")) {
+		if !strings.Contains(members, n.Member()+"="+httpsURL(n.Host, "")) {
 			return nil, fmt.Errorf("%s is not that of host %s: name each folder like its node's host in etcd-initial-cluster", d.file(config), n.Host)
 		}
 		d.Nodes, d.LastID = append(d.Nodes, n), max(d.LastID, n.ID)

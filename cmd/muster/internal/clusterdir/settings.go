@@ -14,15 +14,13 @@ import (
 	"github.com/muster-io/muster/internal/base/textfile"
 )
 
-const clientPort, peerPort = "2379", "2380"
-
 // A Setting is a line of muster.conf.
 type Setting struct {
 	Name, Value string
 	IsFile      bool // the value names a file, of which each node gets a copy
 }
 
-// configTemplate is completed by placeConfig and saveMembers.
+// configTemplate is completed by fillPorts, placeConfig and saveMembers.
 const configTemplate = `# The settings of one node, for: muster server --config muster.conf
 # Each name is a flag of muster server. ${config.dir} is the folder of this file.
 cluster-name=
@@ -30,26 +28,26 @@ broker-id=
 data-dir=${config.dir}/data
 
 # Kafka clients log in here with TLS and a password, and may do what muster acls has granted.
-listener=apps=SASL_SSL://HOST:9093
+listener=apps=SASL_SSL://HOST:<listener>
 tls-cert=${config.dir}/node.pem
 tls-key=${config.dir}/node-key.pem
 acls=enforce
 
 # This port serves Muster's own processes, and the networks of clients that cannot log in.
-listen=HOST:9092
-advertise=HOST:9092
+listen=HOST:<listen>
+advertise=HOST:<listen>
 listen-allow=127.0.0.1
 
 # Health for everybody, and the metrics and the web page for users who may describe the cluster.
-http=HOST:8080
+http=HOST:<http>
 http-tls=true
 http-login=true
 
 # The embedded etcd. muster cluster add and remove rewrite the first two lines.
 etcd-initial-cluster=
 etcd-initial-cluster-state=
-etcd-listen-client=https://HOST:2379
-etcd-listen-peer=https://HOST:2380
+etcd-listen-client=https://HOST:<etcd-listen-client>
+etcd-listen-peer=https://HOST:<etcd-listen-peer>
 etcd-cacert=${config.dir}/ca.pem
 etcd-viewer-cacert=${config.dir}/viewer-ca.pem
 etcd-profile-cacert=${config.dir}/profile-ca.pem
@@ -70,16 +68,14 @@ func (d *Dir) profileSettings(whose string) string {
 func (d *Dir) endpoints() string {
 	var urls []string
 	for _, n := range d.Nodes {
-		urls = append(urls, etcdURL(n.Host, clientPort))
+		urls = append(urls, d.etcdURL(n, clientPort))
 	}
 	return strings.Join(urls, ",")
 }
 
-func etcdURL(host, port string) string { return "https://" + net.JoinHostPort(host, port) }
-
 // firstConfig returns the settings of a new cluster, and the files that belong beside them.
-func (d *Dir) firstConfig(settings []Setting) (config string, files map[string][]byte, err error) {
-	config = setLine(configTemplate, Setting{Name: "cluster-name", Value: d.Name})
+func (d *Dir) firstConfig(ports []Port, settings []Setting) (config string, files map[string][]byte, err error) {
+	config = setLine(fillPorts(configTemplate, ports), Setting{Name: "cluster-name", Value: d.Name})
 	files = map[string][]byte{}
 	for _, s := range settings {
 		if s.IsFile {
@@ -159,12 +155,14 @@ func replaceHost(config string, lines *regexp.Regexp, from, to string) string {
 	})
 }
 
+const wildcardHost = "0.0.0.0"
+
 // listenHost returns where a node listens. Its own name may resolve to loopback on its machine.
 func listenHost(host string) string {
 	if host == "localhost" || net.ParseIP(host) != nil {
 		return host
 	}
-	return "0.0.0.0"
+	return wildcardHost
 }
 
 // setLine replaces the line of a setting, or adds one.

@@ -48,6 +48,7 @@ func clusterInitCommand() *cli.Command {
 		&cli.StringFlag{Name: "name", Usage: "`NAME` of the cluster, which the status and the web page show"},
 		&cli.StringSliceFlag{Name: "tls-san", Config: cmdline.Trimmed(), Usage: "one more `HOST` in each node's certificate, such as that of a load balancer"},
 		&cli.StringFlag{Name: stateFlag, Value: "new", Usage: "`STATE` of the nodes: \"new\" or \"all\"; with either, empty nodes found a cluster only together"})
+	flags = append(flags, portFlags()...)
 	for _, s := range passedSettings(new(broker.Config)) {
 		switch s.Flag {
 		case "zookeeper-listen":
@@ -62,7 +63,8 @@ func clusterInitCommand() *cli.Command {
 	return &cli.Command{
 		Name: "init", Usage: "write the settings, certificates and profiles of a new cluster with TLS, logins and ACLs", ArgsUsage: "HOST...",
 		Description: "A node whose host is an IP address listens only there. The options for Kafka and ZooKeeper are those of\n" +
-			"muster server, and each node's folder gets a copy of the files that they name.",
+			"muster server, and each node's folder gets a copy of the files that they name. The later commands take the\n" +
+			"ports from the nodes' folders.",
 		Flags: flags, Action: initCluster,
 	}
 }
@@ -93,11 +95,15 @@ func initCluster(_ context.Context, c *cli.Command) error {
 		return cmdline.WrongUse("%w", err)
 	}
 	d.ValidFor = validity(c)
+	ports, err := readPorts(c, d.Nodes)
+	if err != nil {
+		return cmdline.WrongUse("%w", err)
+	}
 	settings, err := nodeSettings(c, d.Nodes)
 	if err != nil {
 		return cmdline.WrongUse("%w", err)
 	}
-	if err := d.Init(settings, state); err != nil {
+	if err := d.Init(ports, settings, state); err != nil {
 		return err
 	}
 	w := c.Writer
@@ -134,10 +140,11 @@ func nodeSettings(c *cli.Command, nodes []clusterdir.Node) (list []clusterdir.Se
 		case "listen-allow", "zookeeper-allow":
 			value = strings.Join(cmdline.CommaValues(c, s.Flag), ",")
 		case "zookeeper-listen":
-			port = strings.TrimPrefix(strings.TrimPrefix(value, "0.0.0.0"), ":")
-			if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
-				return nil, fmt.Errorf("--zookeeper-listen %.80q: want only a port, such as 2181, since each node has its own address", value)
+			n, err := readPort(c, zooKeeperPort)
+			if err != nil {
+				return nil, err
 			}
+			port = strconv.Itoa(n)
 			value = "HOST:" + port
 		}
 		list = append(list, clusterdir.Setting{Name: s.Flag, Value: value, IsFile: copiedFile.MatchString(s.Flag)})
