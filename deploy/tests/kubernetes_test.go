@@ -137,6 +137,7 @@ func TestManifests(t *testing.T) {
 				t.Errorf("the budget lets %v pods be away, want 1", got)
 			}
 			checkAntiAffinity(t, set, set.Spec.Template.Labels)
+			checkZones(t, set)
 			checkPod(t, m, set, service)
 		})
 	}
@@ -202,6 +203,16 @@ func checkAntiAffinity(t *testing.T, set *appsv1.StatefulSet, pod labels.Set) {
 	if len(terms) != 1 || terms[0].TopologyKey != corev1.LabelHostname ||
 		!labels.SelectorFromSet(terms[0].LabelSelector.MatchLabels).Matches(pod) {
 		t.Errorf("pods are not kept apart: %+v", terms)
+	}
+}
+
+// checkZones requires a preference for different zones. A demand would leave the pods pending on nodes without the zone's label.
+func checkZones(t *testing.T, set *appsv1.StatefulSet) {
+	t.Helper()
+	spread := set.Spec.Template.Spec.TopologySpreadConstraints
+	if len(spread) != 1 || spread[0].TopologyKey != corev1.LabelTopologyZone || spread[0].WhenUnsatisfiable != corev1.ScheduleAnyway ||
+		!labels.SelectorFromSet(spread[0].LabelSelector.MatchLabels).Matches(labels.Set(set.Spec.Template.Labels)) {
+		t.Errorf("pods are not spread over zones: %+v", spread)
 	}
 }
 
