@@ -82,11 +82,12 @@ func TestLaterCommandsKeepThePortsOfClusterInit(t *testing.T) {
 	check("cluster add b --replace fd00::2", members, endpoints)
 	check("cluster add 10.0.0.3 --replace 10.0.0.3", members, endpoints)
 
-	// Only the nodes' folders are left of the directory.
+	// Only the nodes' folders are left of the directory, and they come in the order of their names.
 	files := slices.Collect(maps.Keys(filesBelow(t, dir)))
 	removeFrom(t, dir, slices.DeleteFunc(files, func(name string) bool { return strings.Contains(name, "/") })...)
 	mustCall(t, 0, "cluster renew --new-ca --dir "+dir)
-	check("cluster add c", members+",muster-4=https://c:7380", endpoints+",https://c:7379")
+	check("cluster add c", "muster-3=https://10.0.0.3:7380,muster-1=https://a:7380,muster-2=https://b:7380,muster-4=https://c:7380",
+		"https://10.0.0.3:7379,https://a:7379,https://b:7379,https://c:7379")
 }
 
 func TestClusterAddKeepsPortsThatWereEdited(t *testing.T) {
