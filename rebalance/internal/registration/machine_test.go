@@ -89,6 +89,7 @@ func (d *driver) accept(r Request) {
 	switch r.Call {
 	case Probe, Queue, OpenView:
 		d.check(!d.live && !d.Stopping(), "only a newcomer probes")
+		d.check(r.Call != Queue || !d.hasTurn, "a member ends its turn before it queues for the next")
 	case ReloadView:
 		d.suspended = false
 	case OpenSession:
