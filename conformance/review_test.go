@@ -170,7 +170,7 @@ func (s *site) checkOffsets(want int64) {
 // The newest release reads what this version has stored in a secure cluster, and the cluster can be upgraded again.
 func TestUpgradeOfASecureClusterIsRolledBack(t *testing.T) {
 	soakOnly(t, "it builds an earlier release")
-	t.Parallel()
+	// It does not run beside the rolls under load, which starve three daemons with TLS and the race detector.
 	need(t, "kcat")
 	s := newSite(newSandbox(t), "127.0.0.1", "127.0.0.2", "127.0.0.3")
 	old, current := releasedBinary(t, newestReleaseCommit), s.muster
