@@ -76,7 +76,7 @@ func (l *HTTPLogin) Require(next, unloaded http.Handler) http.Handler {
 func (l *HTTPLogin) serveUser(w http.ResponseWriter, r *http.Request, next http.Handler) {
 	name, password, given := r.BasicAuth()
 	if !given {
-		askForLogin(w, "this page needs the name and password of a Muster user")
+		askForLogin(w, "this page needs the name and password of a Muster user who may describe the cluster; see docs/secure.md#create-users")
 		return
 	}
 	table, client := l.guard.table, access.ClientAt(r.RemoteAddr)

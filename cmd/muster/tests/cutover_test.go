@@ -185,7 +185,7 @@ func TestCutoverStatusBeforeAnyDaemon(t *testing.T) {
 	}
 	out := e.muster(1, "cutover status ZK KAFKA --idle-after 0", "4(web-1,web-2,+2)", `/old/consumers/damaged/offsets/orders/0: "three" is not an offset`,
 		"orders:0 is at 11, and its log ends at 10", "13 records ahead", "10 groups: 9 in ZooKeeper (2 idle, 6 blocked), 0 split, 0 at Muster, 1 at Kafka (1 idle)",
-		"not shown: 3 idle groups", "start the daemons with --zookeeper-from "+e.address, "ZooKeeper may not be switched off: it is needed by 9 groups")
+		"not shown: 3 idle groups", "start the daemons with --zookeeper-from "+e.address, "no daemon was asked", "ZooKeeper may not be switched off: it is needed by 9 groups")
 	if strings.Contains(out, "stopped") {
 		t.Errorf("an idle group is listed:\n%s", out)
 	}

@@ -177,7 +177,7 @@ func TestSituationsInFrontOfKafka(t *testing.T) {
 	f.want(1, "brokers forget 3", "no such broker")
 
 	second.Stop()
-	matches(t, eyes.await("daemon 2 daemon_down"), `\Adaemon 2 is down, .*: it stores no partitions$`)
+	matches(t, eyes.await("daemon 2 daemon_down"), `\Adaemon 2 is down, .*: no partition waits for it$`)
 	f.want(0, "brokers forget 2")
 	eyes.await()
 

@@ -110,7 +110,7 @@ func TestGroupAtKafkaHasNotStopped(t *testing.T) {
 		}
 	}
 	f.joinAtKafka("audit")
-	f.await("groups list", "audit at-kafka 0 1 ")
+	f.await("groups list", "audit at-kafka - 1 ")
 	if out := f.want(0, "groups list --topic orders --state empty", "stopped empty 0 1 "); strings.Contains(out, "\naudit") {
 		t.Error(out)
 	}

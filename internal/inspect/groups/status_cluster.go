@@ -325,7 +325,7 @@ func (h *health) quorum() (least *Quorum) {
 func partitionsWait(n int) string {
 	switch n {
 	case 0:
-		return "it stores no partitions"
+		return "no partition waits for it"
 	case 1:
 		return "1 partition waits"
 	}

@@ -258,7 +258,9 @@ func (s standing) place(g *Group) Place {
 	}
 	offsetsAtMuster := s.here != nil && (s.here.inRegistry > 0 || s.here.Migration != "")
 	if !offsetsAtMuster {
-		if len(s.inKafka()) == 0 && (s.inOld || s.here != nil) {
+		// The daemons also list the empty groups of Kafka, such as that of a console consumer.
+		beganAtMuster := s.here != nil && !s.kafka.visited
+		if len(s.inKafka()) == 0 && (s.inOld || beganAtMuster) {
 			return AtMuster
 		}
 		return AtKafka

@@ -117,7 +117,7 @@ func (s subject) findMissingACLs() string {
 	return fmt.Sprintf("the daemons enforce ACLs, and the user %s may not read %s", safetext.Name(strings.TrimPrefix(principal, access.UserPrefix)), safetext.List(names, named))
 }
 
-// grantCommands returns the commands that end the obstacle MissingACLs.
+// grantCommands returns the commands that end the obstacle MissingACLs. The survey sees no producers, so it only reminds of them.
 func (s subject) grantCommands() string {
 	principal, missing := s.missingRights()
 	user, commands := strings.TrimPrefix(principal, access.UserPrefix), ""
@@ -129,5 +129,5 @@ func (s subject) grantCommands() string {
 	for _, res := range missing {
 		commands += " --" + res.Type.String() + " " + safetext.ShellWord(res.Name)
 	}
-	return commands
+	return commands + " (old producers also need --operation write on their topics)"
 }

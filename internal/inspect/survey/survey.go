@@ -444,7 +444,11 @@ func (f *facts) firstSteps(o Options, groupsLeft bool) []string {
 	mayHaveFlag := f.estate.Active() || seemsToHaveFlag
 	neverHadFlag := f.old != nil && !f.estate.Counted && !f.old.hasBlocker()
 	if f.old != nil && !mayHaveFlag && (groupsLeft || neverHadFlag) {
-		steps = append(steps, "start the daemons with --zookeeper-from "+safetext.ShellWord(o.ZooKeeper)+"; without it, a rolling deploy reads records twice")
+		step := "start the daemons with --zookeeper-from " + safetext.ShellWord(o.ZooKeeper) + "; without it, a rolling deploy reads records twice"
+		if o.Store == nil {
+			step += "; no daemon was asked, so if they run already, repeat this command without --zookeeper and --kafka"
+		}
+		steps = append(steps, step)
 	}
 	return steps
 }

@@ -271,7 +271,7 @@ muster cluster init --name prod --dir prod node1 node2 node3
 muster cluster init --name prod --dir prod node1 node2 node3 \
   --kafka kafka1:9092 --zookeeper-from zk1:2181/kafka \
   --zookeeper-listen 2181 --zookeeper-allow 10.1.0.0/16
-# On hosts where the usual ports are taken
+# Where the usual ports are taken; for ZooKeeper, change --zookeeper-listen
 muster cluster init --name prod --dir prod node1 node2 node3 \
   --listen 19092 --listener 19093 --http 18080 \
   --etcd-listen-client 12379 --etcd-listen-peer 12380`,

@@ -19,6 +19,6 @@ func (cl *Client) AwaitCopies(ctx context.Context, c *cli.Command, groups ...str
 // ExplainCopies precedes an output in which a group's copies in Kafka appear as no offsets.
 func (cl *Client) ExplainCopies(ctx context.Context, c *cli.Command, group string) {
 	if !output.WantsData(c) && cutover.HasHiddenCopies(ctx, cl.Store, cl.Root, group) {
-		output.Notice(c, "note: Muster keeps copies of this group's offsets in Kafka; Kafka's tools show them, and this command leaves them out")
+		output.Notice(c, "note: Kafka's tools already show offsets of this group, but those are Muster's copies and no commits, so they count as none here")
 	}
 }

@@ -54,7 +54,7 @@ func idleAfterFlag() cli.Flag {
 
 func cutoverStatusCommand() *cli.Command {
 	flags := []cli.Flag{
-		&cli.StringFlag{Name: "zookeeper", Usage: "read the ZooKeeper at `HOST:PORT,…[/CHROOT]`, and no registry unless --etcd-endpoints is given"},
+		&cli.StringFlag{Name: "zookeeper", Usage: "read the ZooKeeper at `HOST:PORT,…[/CHROOT]`, and no registry unless --etcd-endpoints or a profile is given"},
 		settings.KafkaFlag("with --zookeeper: ask the Kafka at `HOST:PORT,…`, of any version, and no registry"),
 		&cli.BoolFlag{Name: "all", Usage: "also list the idle groups that have no obstacle"},
 		idleAfterFlag(),

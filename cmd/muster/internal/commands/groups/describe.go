@@ -387,7 +387,7 @@ func subscriptionText(m groups.Member) string {
 	}
 	text := strings.Join(parts, ",")
 	if m.Filter != nil {
-		text = fmt.Sprintf("%s(%s)=%s", m.Pattern, *m.Filter, text)
+		text = strings.TrimSuffix(fmt.Sprintf("%s(%s)=%s", m.Pattern, *m.Filter, text), "=")
 	}
 	return strings.ReplaceAll(text, " ", "_")
 }

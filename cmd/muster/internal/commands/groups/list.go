@@ -184,8 +184,12 @@ func printGroupList(w io.Writer, list []listedGroup, topicAsked, brief bool, now
 	}
 	row("GROUP", "STATE", "MEMBERS", "LAG", "TREND", "LAST-COMMIT", "KIND", "OWNED", "IN-REGISTRY", "IN-TOPIC", output.LagTimeHeading, "DONE-IN")
 	for _, g := range list {
-		row(output.Cell(g.Group), stateText(g.facts), output.Or(g.Members, "unknown"), output.LagText(g.facts), trendText(g.facts), lastCommitText(g.facts, now),
-			g.facts.Kind, output.Or(g.Owned, "unknown"), g.Offsets, g.topicOffsetsText(topicAsked), g.lagTimeText(now), output.DoneIn(g.facts.Progress, now))
+		members, owned := output.Or(g.Members, "unknown"), output.Or(g.Owned, "unknown")
+		if g.AtKafka { // The list does not count Kafka's members, and a 0 would look like an outage.
+			members, owned = "-", "-"
+		}
+		row(output.Cell(g.Group), stateText(g.facts), members, output.LagText(g.facts), trendText(g.facts), lastCommitText(g.facts, now),
+			g.facts.Kind, owned, g.Offsets, g.topicOffsetsText(topicAsked), g.lagTimeText(now), output.DoneIn(g.facts.Progress, now))
 	}
 }
 
