@@ -99,7 +99,7 @@ func TestThreeDaemonsAreOneCluster(t *testing.T) {
 		t.Errorf("the last daemon does not say why it could not leave: %s", says)
 	}
 
-	other := append(args(nodes[1]), "--etcd-name", "node-9", "--etcd-initial-cluster", "node-9="+nodes[1].peer)
+	other := nodes[1].serverArgs("--etcd-name", "node-9", "--etcd-initial-cluster", "node-9="+nodes[1].peer)
 	nodes[1].refuses("another etcd name than the data's", other, "belong to member node-2", "--etcd-name node-2")
 	nodes[1].refuses("data of one of several, alone", nodes[1].serverArgs("--etcd-name", "node-2"), "node-1=", "--etcd-initial-cluster")
 }

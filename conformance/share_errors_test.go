@@ -50,7 +50,7 @@ var shareErrors = []shareError{
 	{"fetch", kerr.FencedLeaderEpoch, hides, hides},
 	{"fetch", kerr.KafkaStorageError, hides, hides},
 	{"fetch", kerr.UnknownServerError, hides, failsPoll},
-	{"fetch", kerr.CorruptMessage, failsPoll, hides},
+	{"fetch", kerr.CorruptMessage, failsPoll, failsPoll},
 	{"acknowledge", kerr.NotLeaderForPartition, failsAck, failsAck},
 	{"acknowledge", kerr.UnknownTopicOrPartition, failsAck, failsAck},
 	{"acknowledge", kerr.UnknownTopicID, failsAck, failsAck},
