@@ -91,10 +91,8 @@ func headersByName(r *outRecord) {
 	}
 }
 
-// node-rdkafka makes null of what is empty, and strings of headers.
+// node-rdkafka makes strings of headers.
 func rdkafkaJSWrites(r *outRecord) {
-	nullIfEmpty(&r.key)
-	nullIfEmpty(&r.value)
 	r.headers = slices.Clone(r.headers)
 	for i, h := range r.headers {
 		r.headers[i].value = []byte(string([]rune(string(h.value)))) // a byte that is no UTF-8 becomes U+FFFD
