@@ -163,7 +163,7 @@ func (s *site) passRecord(value string) (offset, token int64) {
 func (s *site) checkOffsets(want int64) {
 	s.t.Helper()
 	for _, group := range siteGroups {
-		s.awaitOutput("offsets export "+group+" --store "+group, "/orders/1-0:"+strconv.FormatInt(want, 10)+"\n")
+		s.awaitOutput("offsets export "+group+" --store "+group, "-0:"+strconv.FormatInt(want, 10)+"\n") // any daemon may be the partition's home
 	}
 }
 
