@@ -45,6 +45,8 @@ type crowd struct {
 	mu     sync.Mutex // guards the groups and their members
 	groups []*crowdGroup
 	faults []string // what the goroutines have found
+
+	franzOptions []kgo.Opt // override those of impatient for the members of franz-go
 }
 
 // partitionOffsets has an offset for each partition of crowdTopic.
@@ -202,7 +204,7 @@ func (w *crowd) startInProcess(client string, a memberArgs) (leave func()) {
 	w.t.Helper()
 	ctx, cancel := context.WithCancel(w.ctx)
 	out, logs := w.createFile(a.name+".out"), w.createFile(a.name+".err")
-	run := func() error { return franzMemberTo(ctx, a, out, logs, impatient()...) }
+	run := func() error { return franzMemberTo(ctx, a, out, logs, append(impatient(), w.franzOptions...)...) }
 	if client == byKadm {
 		admin := kadm.NewClient(w.outside.connect(impatient()...))
 		run = func() error {

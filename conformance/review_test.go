@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 // The tests of this file hold the claims of docs/review.md.
@@ -272,6 +274,8 @@ func loseZone(b *sandbox, roundTrip time.Duration) {
 		c.ready(n.daemon)
 	}
 	w := newCrowd(c)
+	// At 80 ms, a member that gives a request up after the usual second never commits.
+	w.franzOptions = []kgo.Opt{kgo.RequestTimeoutOverhead(crowdTimeout)}
 	groups := slices.Concat(w.addGroups(byFranz, 2, 0), w.addGroups("topic", 1, 1), w.addGroups("dual", 1, 1))
 	w.awaitCommits("in three zones", crowdPartitions)
 
