@@ -101,20 +101,27 @@ func readChildren(pid int) (children []int, _ error) {
 	return children, nil
 }
 
+// parentPasses is how often readAllParents lists the processes. A process that keeps handing over to a new one
+// outruns a pass through all processes, so the later passes read only those that have appeared meanwhile.
+const parentPasses = 3
+
 // readAllParents returns the lineage of any other kernel, for which it reads all processes of the machine.
 func readAllParents() (lineage, error) {
-	pids, err := readNumbers("/proc")
-	if err != nil {
-		return nil, err
-	}
-	children := map[int][]int{}
-	for _, pid := range slices.Backward(pids) { // the newest first, since they are the most likely to change
-		if p, ok := readProcess(pid); ok {
-			children[p.parent] = append(children[p.parent], pid)
+	children, listed := map[int][]int{}, map[int]bool{}
+	for range parentPasses {
+		pids, err := readNumbers("/proc")
+		if err != nil {
+			return nil, err
 		}
-	}
-	for _, list := range children {
-		slices.Reverse(list)
+		for _, pid := range pids {
+			if listed[pid] {
+				continue
+			}
+			listed[pid] = true
+			if p, ok := readProcess(pid); ok {
+				children[p.parent] = append(children[p.parent], pid)
+			}
+		}
 	}
 	return func(pid int) ([]int, error) { return children[pid], nil }, nil
 }
