@@ -274,7 +274,7 @@ func loseZone(b *sandbox, roundTrip time.Duration) {
 		c.ready(n.daemon)
 	}
 	w := newCrowd(c)
-	// At 80 ms, a member that gives a request up after the usual second never commits.
+	// At 80 ms, a new group's OffsetFetch takes longer than the second for which the crowd usually waits.
 	w.franzOptions = []kgo.Opt{kgo.RequestTimeoutOverhead(crowdTimeout)}
 	groups := slices.Concat(w.addGroups(byFranz, 2, 0), w.addGroups("topic", 1, 1), w.addGroups("dual", 1, 1))
 	w.awaitCommits("in three zones", crowdPartitions)
