@@ -324,11 +324,15 @@ func (r *recording) showDoctorWithoutWait() {
 	} else {
 		report, err := (&doctor.Doctor{Store: expiredLeases{r.st}, Ask: doctor.Network(groupapi.Dialer{}), Settle: time.Millisecond}).Examine(r.Context())
 		r.must(err)
+		// On a slow machine the daemon has observed some of these groups by now. The doctor then adds the daemon's
+		// problems, and takes its names for the table. Those names are not in the JSON.
+		report.DropRepeats()
 		var out, encoded strings.Builder
-		r.must(output.PrintTable(&out, func(w io.Writer) { findings.PrintReport(w, report, false) }))
 		enc := json.NewEncoder(&encoded)
 		enc.SetEscapeHTML(false)
 		r.must(enc.Encode(report))
+		byCodes := parse[doctor.Report](r.T, encoded.String())
+		r.must(output.PrintTable(&out, func(w io.Writer) { findings.PrintReport(w, &byCodes, false) }))
 		table, data = out.String(), encoded.String()
 	}
 	r.add(line, table)
