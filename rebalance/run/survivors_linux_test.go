@@ -190,7 +190,7 @@ func TestNoProcessSurvivesItsPartition(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Setenv("SELF", self)
-	for _, seed := range soak.Seeds(t, soak.Rounds(4, 60), 21735980371100) {
+	for _, seed := range soak.Seeds(t, soak.Rounds(4, 60), 21735980371100, 21735980371104) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { hideAtRandom(t, seed) })
 	}
 }
