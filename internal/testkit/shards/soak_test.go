@@ -149,6 +149,22 @@ func (r *soakRig) wantOwed(want string) {
 	}
 }
 
+func TestSoakRunsOneShardOnTwoProcessors(t *testing.T) {
+	r := newSoakRig(t)
+	r.pass("C")
+	r.pass("kubernetes")
+	if err := os.WriteFile(filepath.Join(filepath.Dir(r.record), "nproc"), []byte("#!/bin/sh\necho 2\n"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("JOBS", "")
+	await := r.start("--owed", r.commit)
+	answer(r.running("A")["A"], "pass")
+	answer(r.running("B")["B"], "pass")
+	if before, _, _ := strings.Cut(await(0), "== B begins"); !strings.Contains(before, "== A took") {
+		t.Errorf("B began before A had ended:\n%s", before)
+	}
+}
+
 func TestSoakRunsWhatIsOwedAndResumes(t *testing.T) {
 	r := newSoakRig(t)
 	r.wantOwed("A C B kubernetes")
