@@ -33,8 +33,9 @@ import (
 	"github.com/muster-io/muster/registry/etcdclient"
 )
 
-// A group whose consumer sets nothing gets each record that the logs still have. Without a loss or a
-// crash, it gets none twice. A seed's remainders choose the first phase, and whether there are faults.
+// A group whose consumer sets nothing gets each record that the logs still have, unless it had expired
+// when the group came to it. Without a loss or a crash, it gets none twice. A seed's remainders choose the first phase,
+// and whether there are faults.
 func TestDefaultConsumerSkipsNoRecord(t *testing.T) {
 	t.Parallel()
 	for _, seed := range soak.Seeds(t, soak.Rounds(6, 120)) {
@@ -82,6 +83,10 @@ type groupLife struct {
 	copies  map[registry.Partition]logCopy // of logs that have lost nothing since
 	backup  []byte
 
+	// A restored copy brings expired records back, behind a group that has passed their offsets.
+	expired map[registry.Partition][]string // values that are gone from each log
+	passed  map[string]bool                 // values that were gone while the group read
+
 	mu  sync.Mutex
 	got map[string]int // how often each value was delivered
 }
@@ -94,7 +99,7 @@ var lifePhases = []string{"registry", "dual", "topic"}
 
 func newGroupLife(t *testing.T, seed uint64) *groupLife {
 	w := &groupLife{classicStage: classicStage{T: t}, rand: rand.New(rand.NewPCG(seed, 0)), cfg: daemonConfig(t), log: new(locked.Buffer),
-		copies: map[registry.Partition]logCopy{}, got: map[string]int{}}
+		copies: map[registry.Partition]logCopy{}, expired: map[registry.Partition][]string{}, passed: map[string]bool{}, got: map[string]int{}}
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Log(w.log.String())
@@ -183,6 +188,7 @@ func (w *groupLife) startConsumer() {
 		return
 	}
 	w.step("start the consumer")
+	w.passExpired()
 	st, err := etcdclient.Open(w.Context(), etcdclient.Options{Endpoints: w.daemon.EtcdEndpoints()})
 	w.must(err)
 	// The long session only lets the test outlast a stall.
@@ -226,7 +232,7 @@ func (w *groupLife) catchUp() {
 	wait.For(w.T, func() string {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if skipped := slices.DeleteFunc(strings.Fields(dump), func(value string) bool { return w.got[value] > 0 }); len(skipped) > 0 {
+		if skipped := slices.DeleteFunc(strings.Fields(dump), func(value string) bool { return w.got[value] > 0 || w.passed[value] }); len(skipped) > 0 {
 			return fmt.Sprint("the group has not got the records ", skipped)
 		}
 		return ""
@@ -247,19 +253,35 @@ func (w *groupLife) fallBelowTheLog() {
 	w.produceTo(p)
 }
 
-// offsetsOf returns the offsets of the records that a log has.
-func (w *groupLife) offsetsOf(p registry.Partition) []string {
-	_, dump, _ := feed(w.T, "", "consume", p.Topic, "-p", fmt.Sprint(p.Number), "-e", "-f", `%o\n`, "--etcd-endpoints", w.daemon.EtcdEndpoints()[0])
-	return strings.Fields(dump)
+// recordsOf returns the offsets and the values of the records that a log has.
+func (w *groupLife) recordsOf(p registry.Partition) (offsets []int64, values []string) {
+	_, dump, _ := feed(w.T, "", "consume", p.Topic, "-p", fmt.Sprint(p.Number), "-e", "-f", `%o %s\n`, "--etcd-endpoints", w.daemon.EtcdEndpoints()[0])
+	for record := range slices.Chunk(strings.Fields(dump), 2) {
+		offsets, values = append(offsets, parse[int64](w.T, record[0])), append(values, record[1])
+	}
+	return offsets, values
+}
+
+func (w *groupLife) passExpired() {
+	for _, values := range w.expired {
+		for _, value := range values {
+			w.passed[value] = true
+		}
+	}
 }
 
 // expireRecordsOf deletes records up to the one whose index last chooses among n.
 func (w *groupLife) expireRecordsOf(p registry.Partition, last func(n int) int) {
-	offsets := w.offsetsOf(p)
+	offsets, values := w.recordsOf(p)
 	if len(offsets) == 0 {
 		return
 	}
-	before := parse[int64](w.T, offsets[last(len(offsets))]) + 1
+	i := last(len(offsets))
+	before := offsets[i] + 1
+	w.expired[p] = append(w.expired[p], values[:i+1]...)
+	if w.stop != nil {
+		w.passExpired()
+	}
 	w.step("delete the records of %s before %d", p, before)
 	k := w.client()
 	defer k.Close()
@@ -311,6 +333,9 @@ func (w *groupLife) visit() {
 	w.stopConsumer()
 	p, reads := w.anyPartition(), w.rand.IntN(2) == 0
 	w.step("a Kafka client visits %s, and reads: %t", p.Topic, reads)
+	if reads {
+		w.passExpired()
+	}
 	ctx, cancel := context.WithTimeout(w.Context(), wait.Patience)
 	defer cancel()
 	joined := make(chan struct{})
@@ -383,7 +408,8 @@ func (w *groupLife) loseEnd() {
 		w.catchUp()
 	}
 	// A deletion syncs the records before the log's start, so a log without them is damaged, and does not open.
-	start := parse[int64](w.T, w.offsetsOf(p)[0])
+	offsets, _ := w.recordsOf(p)
+	start := offsets[0]
 	w.whileDown(func() {
 		segments, _ := filepath.Glob(filepath.Join(w.logDir(p), "*.log"))
 		data, err := os.ReadFile(segments[len(segments)-1])
@@ -435,6 +461,7 @@ func (w *groupLife) restoreCopy() {
 		w.must(errors.Join(os.RemoveAll(w.logDir(p)), os.CopyFS(w.logDir(p), os.DirFS(w.copies[p].dir))))
 	})
 	w.awaitMarks()
+	delete(w.expired, p)
 	w.refill(p)
 }
 
