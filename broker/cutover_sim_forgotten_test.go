@@ -157,6 +157,9 @@ var forgottenCases = map[string]func(*estate, *app){
 		time.Sleep(time.Minute)
 		a.wantReader(cutover.ZooKeeper)
 		e.want("the members in Kafka", a.membersInKafka(), 0)
+		// While the daemons still see the member that waits, they would move the group to it once more.
+		a.stopAt(cutover.Muster)
+		time.Sleep(time.Second)
 		a.stop()
 		a.wantObstacles()
 		a.wantMoves(cutover.Intact, cutover.Intact)
