@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/testkit/locked"
+	"github.com/muster-io/muster/internal/testkit/race"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcdclient"
@@ -44,6 +45,9 @@ func serveMember(options string) int {
 		close(orders)
 	}()
 	o.Logger = slog.New(slog.NewTextHandler(os.Stderr, nil))
+	if race.Enabled { // without it, the clients of a lost member log in again at the real cost
+		o.bcryptCost = cheapBcrypt
+	}
 	m, err := startMember(ctx, o)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
