@@ -58,6 +58,9 @@ func TestDefaultConsumerSkipsNoRecord(t *testing.T) {
 			w.catchUp()
 			w.fallBelowTheLog()
 			w.catchUp()
+			if hasFaults {
+				w.bringBackExpired()
+			}
 			for value, times := range w.got {
 				if times > 1 && !hasFaults {
 					t.Errorf("record %s was delivered %d times", value, times)
@@ -84,8 +87,8 @@ type groupLife struct {
 	backup  []byte
 
 	// A restored copy brings expired records back, behind a group that has passed their offsets.
-	expired map[registry.Partition][]string // values that are gone from each log
-	passed  map[string]bool                 // values that were gone while the group read
+	expired map[logPlace]string // the values that retention has dropped
+	passed  map[string]bool     // those that were below the group's offset when a copy was restored
 
 	mu  sync.Mutex
 	got map[string]int // how often each value was delivered
@@ -93,13 +96,18 @@ type groupLife struct {
 
 type logCopy struct{ topicID, dir string }
 
+type logPlace struct {
+	partition registry.Partition
+	offset    int64
+}
+
 const lifeTopics = `t\d`
 
 var lifePhases = []string{"registry", "dual", "topic"}
 
 func newGroupLife(t *testing.T, seed uint64) *groupLife {
 	w := &groupLife{classicStage: classicStage{T: t}, rand: rand.New(rand.NewPCG(seed, 0)), cfg: daemonConfig(t), log: new(locked.Buffer),
-		copies: map[registry.Partition]logCopy{}, expired: map[registry.Partition][]string{}, passed: map[string]bool{}, got: map[string]int{}}
+		copies: map[registry.Partition]logCopy{}, expired: map[logPlace]string{}, passed: map[string]bool{}, got: map[string]int{}}
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Log(w.log.String())
@@ -188,7 +196,6 @@ func (w *groupLife) startConsumer() {
 		return
 	}
 	w.step("start the consumer")
-	w.passExpired()
 	st, err := etcdclient.Open(w.Context(), etcdclient.Options{Endpoints: w.daemon.EtcdEndpoints()})
 	w.must(err)
 	// The long session only lets the test outlast a stall.
@@ -262,11 +269,24 @@ func (w *groupLife) recordsOf(p registry.Partition) (offsets []int64, values []s
 	return offsets, values
 }
 
-func (w *groupLife) passExpired() {
-	for _, values := range w.expired {
-		for _, value := range values {
+// passExpired excuses the expired records of a log that are below the offset of the stopped group.
+func (w *groupLife) passExpired(p registry.Partition) {
+	k := w.client()
+	defer k.Close()
+	req := &kmsg.OffsetFetchRequest{Group: "g", Topics: []kmsg.OffsetFetchRequestTopic{{Topic: p.Topic, Partitions: []int32{p.Number}}}}
+	res, err := req.RequestWith(w.Context(), k)
+	w.must(err)
+	w.must(kerr.ErrorForCode(res.ErrorCode))
+	committed := res.Topics[0].Partitions[0]
+	w.must(kerr.ErrorForCode(committed.ErrorCode))
+	for place, value := range w.expired {
+		if place.partition != p {
+			continue
+		}
+		if place.offset < committed.Offset {
 			w.passed[value] = true
 		}
+		delete(w.expired, place)
 	}
 }
 
@@ -278,9 +298,8 @@ func (w *groupLife) expireRecordsOf(p registry.Partition, last func(n int) int) 
 	}
 	i := last(len(offsets))
 	before := offsets[i] + 1
-	w.expired[p] = append(w.expired[p], values[:i+1]...)
-	if w.stop != nil {
-		w.passExpired()
+	for j, value := range values[:i+1] {
+		w.expired[logPlace{p, offsets[j]}] = value
 	}
 	w.step("delete the records of %s before %d", p, before)
 	k := w.client()
@@ -333,9 +352,6 @@ func (w *groupLife) visit() {
 	w.stopConsumer()
 	p, reads := w.anyPartition(), w.rand.IntN(2) == 0
 	w.step("a Kafka client visits %s, and reads: %t", p.Topic, reads)
-	if reads {
-		w.passExpired()
-	}
 	ctx, cancel := context.WithTimeout(w.Context(), wait.Patience)
 	defer cancel()
 	joined := make(chan struct{})
@@ -435,8 +451,9 @@ func (w *groupLife) refill(p registry.Partition) {
 	}
 }
 
-func (w *groupLife) copyLog() {
-	p := w.anyPartition()
+func (w *groupLife) copyLog() { w.copyLogOf(w.anyPartition()) }
+
+func (w *groupLife) copyLogOf(p registry.Partition) {
 	w.produceTo(p)
 	w.step("copy the log of %s", p)
 	c := logCopy{w.topic(p.Topic).TopicID, filepath.Join(w.TempDir(), "log")}
@@ -455,13 +472,33 @@ func (w *groupLife) restoreCopy() {
 	if w.rand.IntN(3) > 0 {
 		w.catchUp()
 	}
+	w.restoreCopyOf(p)
+}
+
+// bringBackExpired restores records that have expired unread: first ahead of the group, then behind it.
+// Few random lives get there.
+func (w *groupLife) bringBackExpired() {
+	for _, readsOn := range []bool{false, true} {
+		p := w.anyPartition()
+		w.copyLogOf(p)
+		w.expireRecordsOf(p, func(n int) int { return n - 1 })
+		w.produceTo(p)
+		if readsOn {
+			w.catchUp()
+		}
+		w.restoreCopyOf(p)
+		w.catchUp()
+	}
+}
+
+func (w *groupLife) restoreCopyOf(p registry.Partition) {
 	w.stopConsumer() // as the manual says
+	w.passExpired(p)
 	w.step("restore the copy of %s", p)
 	w.whileDown(func() {
 		w.must(errors.Join(os.RemoveAll(w.logDir(p)), os.CopyFS(w.logDir(p), os.DirFS(w.copies[p].dir))))
 	})
 	w.awaitMarks()
-	delete(w.expired, p)
 	w.refill(p)
 }
 
