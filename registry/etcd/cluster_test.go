@@ -45,7 +45,9 @@ func serveMember(options string) int {
 		close(orders)
 	}()
 	o.Logger = slog.New(slog.NewTextHandler(os.Stderr, nil))
-	if race.Enabled { // without it, the clients of a lost member log in again at the real cost
+	// The race detector makes a password check so slow that sessions end before the clients of a lost
+	// member have logged in again. Other runs keep etcd's cost, which users meet.
+	if race.Enabled {
 		o.bcryptCost = cheapBcrypt
 	}
 	m, err := startMember(ctx, o)
