@@ -74,8 +74,8 @@ func TestCoordinatorsMoveToEtcdAndBack(t *testing.T) {
 	w.judge()
 }
 
-// newestReleaseCommit is release 0.9.
-const newestReleaseCommit = "89b7c5c4f29fdc053ea077918038c258a1f84efe"
+// newestReleaseCommit is release 0.10.
+const newestReleaseCommit = "567bb2ef9de76d9cd7566eccc5f7f8adcd9ca1f8"
 
 // Each group has a consumer of the newest release and one of this version, while the daemons are
 // upgraded one by one. The newer consumer then takes over.
@@ -108,10 +108,10 @@ func TestUpgradeWithMembersOfBothVersions(t *testing.T) {
 	w.judge()
 }
 
-// beforeOldestNeighbourCommit is release 0.8.
-const beforeOldestNeighbourCommit = "7e621465ce65a5556cdcccefb730050d6cf42f7b"
+// beforeOldestNeighbourCommit is release 0.9.
+const beforeOldestNeighbourCommit = "89b7c5c4f29fdc053ea077918038c258a1f84efe"
 
-// A daemon does not start beside one of Muster 0.8. After a full stop the cluster opens, although the old daemons were killed.
+// A daemon does not start beside one of Muster 0.9. After a full stop the cluster opens, although the old daemons were killed.
 func TestUpgradeFromAnOlderReleaseNeedsAFullStop(t *testing.T) {
 	soakOnly(t, "it builds an earlier release")
 	t.Parallel()
@@ -125,7 +125,7 @@ func TestUpgradeFromAnOlderReleaseNeedsAFullStop(t *testing.T) {
 	first.muster = current
 	refused := c.start("refused", nil, nil, first.serverArgs(c.flags...)...)
 	refused.exits(1, patience)
-	if says := tail(refused.stderr); !strings.Contains(says, "runs Muster 0.8.0") {
+	if says := tail(refused.stderr); !strings.Contains(says, "runs Muster 0.9.0") {
 		t.Errorf("the daemon says: %s", says)
 	}
 	for _, n := range c.nodes[1:] {

@@ -58,7 +58,7 @@ func read(t *testing.T, file string) string {
 }
 
 // outside lists the pages of the repository that are not part of the manual.
-var outside = []string{"../README.md", "../CONTRIBUTING.md", fieldCases, "../broker/testdata/wire-0.8.2.md"}
+var outside = []string{"../README.md", "../CHANGELOG.md", "../CONTRIBUTING.md", fieldCases, "../broker/testdata/wire-0.8.2.md"}
 
 // rows returns the cells of a page's tables whose first cell matches, by that cell.
 func rows(t *testing.T, page, first string) map[string][]string {
@@ -310,7 +310,7 @@ var (
 
 // The glossary has three words for "something is wrong": problem, obstacle and notice.
 func TestWordsForWhatIsWrong(t *testing.T) {
-	for _, page := range append(pagesIn(t, "."), "../README.md") {
+	for _, page := range append(pagesIn(t, "."), "../README.md", "../CHANGELOG.md") {
 		for line := range strings.Lines(fence.ReplaceAllString(read(t, page), "")) {
 			if word := otherWords.FindString(notProse.ReplaceAllString(line, "")); word != "" {
 				t.Errorf("%s says %q, which the glossary does not have: %s", page, word, line)

@@ -146,7 +146,7 @@ func TestKubernetesEmbedded(t *testing.T) {
 	startPods(t, n, loadOpenVariant(t, "embedded"), map[string]string{"muster-etcd": etcdSecret(t, runChapter(t, containersPage, "Kubernetes"))}, "").exercise()
 }
 
-// loadOpenVariant adds the ConfigMap with which docs/releases.md keeps the pods open.
+// loadOpenVariant adds the ConfigMap with which CHANGELOG.md keeps the pods open.
 func loadOpenVariant(t *testing.T, variant string) *manifests {
 	t.Helper()
 	m, open := loadVariant(t, variant), loadManifests(t, "secure.yaml").configMaps[0]

@@ -14,8 +14,8 @@ import (
 )
 
 // oldestNeighbour is the oldest release beside which a daemon runs. An older daemon would misread what this one
-// writes. For example, it would take a copy of an offset for a commit.
-const oldestNeighbour = "0.9"
+// writes. For example, it would take an offset whose mark names a topic for one that expires.
+const oldestNeighbour = "0.10"
 
 // checkReleases refuses the start beside a live daemon of an older release than oldestNeighbour. A registration
 // outlives a daemon that was killed, so it counts only if its lease is renewed. Old data thus opens after a full stop.
@@ -73,7 +73,7 @@ func (r *Registration) listOldDaemons(ctx context.Context) (map[int32]oldDaemon,
 			return nil, err
 		}
 		// A release without a version may not enroll at all, and leave the enrollment of a later one in place.
-		if !enrollment.KnowsEpochMarks || rec.MusterVersion == "" {
+		if !enrollment.KnowsTopicMarks || rec.MusterVersion == "" {
 			found[id] = oldDaemon{version: cmp.Or(rec.MusterVersion, "0.6 or earlier"), lease: kv.Lease}
 		}
 	}

@@ -13,20 +13,22 @@ import (
 )
 
 func TestDaemonDoesNotStartBesideAnOldOne(t *testing.T) {
-	const of08, of09 = `{"version":1,"knows_copies":true,"knows_encoded_marks":true}`, `{"version":1,"knows_epoch_marks":true}`
+	const of09, of010 = `{"version":1,"knows_epoch_marks":true}`, `{"version":1,"knows_epoch_marks":true,"knows_topic_marks":true}`
 	for name, c := range map[string]struct {
 		version, enrollment string
 		killed, enrollsLate bool
 		refusal             string
 	}{
-		"0.8":                           {version: "0.8.0-dev", enrollment: of08, refusal: "daemon 2 runs Muster 0.8.0-dev, and"},
+		"0.9":                           {version: "0.9.0-dev", enrollment: of09, refusal: "daemon 2 runs Muster 0.9.0-dev, and"},
+		"0.9 of a packager":             {version: "acme-6", enrollment: of09, refusal: "daemon 2 runs Muster acme-6, and"},
+		"0.8":                           {version: "0.8.0", enrollment: `{"version":1}`, refusal: "daemon 2 runs Muster 0.8.0, and"},
 		"0.1":                           {refusal: "daemon 2 runs Muster 0.6 or earlier, and"},
-		"0.3 after a downgrade":         {enrollment: of09, refusal: "daemon 2 runs Muster 0.6 or earlier, and"},
-		"0.8, killed":                   {version: "0.8.0", enrollment: of08, killed: true},
-		"0.9":                           {version: "0.9.0-dev.20270101000000+89b7c5c4f29f", enrollment: of09},
+		"0.3 after a downgrade":         {enrollment: of010, refusal: "daemon 2 runs Muster 0.6 or earlier, and"},
+		"0.9, killed":                   {version: "0.9.0", enrollment: of09, killed: true},
+		"0.10":                          {version: "0.10.0-dev.20270110000000+567bb2ef9de7", enrollment: of010},
 		"0.10, not enrolled":            {version: "0.10.0"},
-		"a packager's version":          {version: "acme-7", enrollment: of09},
-		"a packager's version, just up": {version: "0.0.1", enrollment: of09, enrollsLate: true},
+		"a packager's version":          {version: "acme-7", enrollment: of010},
+		"a packager's version, just up": {version: "0.0.1", enrollment: of010, enrollsLate: true},
 	} {
 		bubble.Test(t, func(t *testing.T) {
 			st := memory.New()

@@ -2,10 +2,10 @@
 //
 // A version has the same spelling however the program was built:
 //
-//	0.10.0                                        a commit with the tag v0.10.0
-//	0.10.0-dev.20270101235828+ba5eba11c0de        any other commit, with its time in UTC and its hash
-//	0.10.0-dev.20270101235828+ba5eba11c0de.dirty  a commit with uncommitted changes
-//	0.10.0-dev                                    a build that has not recorded its commit
+//	0.11.0                                        a commit with the tag v0.11.0
+//	0.11.0-dev.20270101235828+ba5eba11c0de        any other commit, with its time in UTC and its hash
+//	0.11.0-dev.20270101235828+ba5eba11c0de.dirty  a commit with uncommitted changes
+//	0.11.0-dev                                    a build that has not recorded its commit
 package buildinfo
 
 import (
@@ -18,7 +18,7 @@ import (
 )
 
 // nextRelease is the release that a build without a tag leads to. deploy/release/dist reads this line.
-const nextRelease = "0.10.0"
+const nextRelease = "0.11.0"
 
 // deploy/release/dist has the linker set these variables, because a release may be built without git.
 var linkedVersion, linkedCommit string
