@@ -141,7 +141,7 @@ func (s *Server) produce(ctx context.Context, topic string, partition int32, val
 		return errors.New("the partition does not exist")
 	}
 	client, err := kgo.NewClient(kgo.SeedBrokers(s.Address), kgo.RecordPartitioner(kgo.ManualPartitioner()),
-		kgo.MetadataMinAge(10*time.Millisecond), kgo.UnknownTopicRetries(-1))
+		kgo.MetadataMinAge(10*time.Millisecond), kgo.UnknownTopicRetries(-1), kgo.ProducerBatchCompression(kgo.NoCompression()))
 	if err != nil {
 		return err
 	}

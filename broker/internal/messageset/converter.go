@@ -65,7 +65,7 @@ func (c *Converter) Append(dst, entry []byte, to Format) ([]byte, error) {
 	c.out.Wanted, c.out.Set = Wanted{Magic: to.Magic, MaxBytes: math.MaxInt}, Set{Messages: dst}
 	switch {
 	case batch.Attributes&recordbatch.Control != 0:
-	case to.Plain || !staysCompressed(batch.Codec()):
+	case to.Plain || !staysCompressed(to.Magic, batch.Codec()):
 		err = c.out.addPlain(&batch, records)
 	default:
 		err = c.addWrappers(&batch, records)

@@ -94,7 +94,8 @@ func TestConverterKeepsRecordsAndOffsets(t *testing.T) {
 				}
 				what := fmt.Sprintf("format %d with codec %d as %+v", magic, codec, to)
 				compare(t, what, got, want)
-				keeps := magic == 2 && codec != storage.CodecNone && codec != storage.CodecZstd && !to.Plain
+				lacks := codec == storage.CodecZstd || codec == storage.CodecLz4 && to.Magic == 0
+				keeps := magic == 2 && codec != storage.CodecNone && !lacks && !to.Plain
 				if compressed := len(out) < 100<<10; compressed != keeps {
 					t.Errorf("%s: %d bytes", what, len(out))
 				}

@@ -6,7 +6,7 @@
 // value. A compressed one holds a single message, the wrapper, whose value is
 // another message set. Format 1 has a timestamp in each message, and the offsets inside a
 // wrapper count from its first message; in format 0 they are those of the log, and lz4
-// frames have a wrong header checksum, which clients of that time insist on.
+// frames have a wrong header checksum, so they are read but never written.
 //
 //	producer (Produce 0-2)  ->  ToBatches    ->  log
 //	log                     ->  FromBatches  ->  consumer (Fetch 0-3)

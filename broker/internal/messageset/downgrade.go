@@ -33,7 +33,7 @@ type Set struct {
 // were compressed stay so, in a wrapper for each batch. Where that would not fit even when
 // it comes first, it is made of fewer messages: consumers of these formats cannot get past
 // a message that is larger than what they ask for. What such clients do not know (headers,
-// control batches) is left out, and zstd batches become plain messages.
+// control batches) is left out, and batches with a codec that they may lack become plain messages.
 //
 // A batch that cannot be converted ends the set; it is an error only when nothing comes
 // before it.
@@ -64,8 +64,14 @@ type converter struct {
 	coder recordbatch.Coder
 }
 
-// staysCompressed reports whether the old formats have a codec.
-func staysCompressed(codec int8) bool { return codec != recordbatch.None && codec <= recordbatch.Lz4 }
+// staysCompressed reports whether all readers of an old format have a codec. Those of format 0 disagree
+// on the checksum of an lz4 frame, and the ones before Kafka 0.8.2 lack that codec.
+func staysCompressed(magic, codec int8) bool {
+	if codec == recordbatch.Lz4 {
+		return magic == Magic1
+	}
+	return codec == recordbatch.Gzip || codec == recordbatch.Snappy
+}
 
 // records returns the records of a batch, decompressed. They are valid until the next call.
 func (c *converter) records(batch *recordbatch.Batch) ([]byte, error) {
@@ -86,7 +92,7 @@ func (c *converter) add(batch *recordbatch.Batch) error {
 	records, err := c.records(batch)
 	switch {
 	case err != nil || batch.Attributes&recordbatch.Control != 0:
-	case staysCompressed(batch.Codec()):
+	case staysCompressed(c.Magic, batch.Codec()):
 		err = c.addWrapped(batch, records)
 	default:
 		err = c.addPlain(batch, records)
@@ -175,7 +181,7 @@ func (c *converter) wrap(r *reader, most int) (wrapper message, count int, all b
 		count++
 	}
 	if count > 0 {
-		wrapper.value, err = compress(&c.coder, c.Magic, wrapper.codec(), c.inner)
+		wrapper.value, err = c.coder.Compress(wrapper.codec(), c.inner)
 	}
 	return wrapper, count, all, err
 }

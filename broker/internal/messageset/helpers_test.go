@@ -123,10 +123,7 @@ func readOld(t *testing.T, magic int8, set []byte, from int64) []entry {
 				t.Fatalf("lz4 flags %x, of which old clients know only 60", b[4])
 			}
 			if magic == 0 && codec == storage.CodecLz4 {
-				if b[5] == 0x40 && b[6] != 0x1a { // as the producer of 0.8.2.2 writes it
-					t.Fatalf("the checksum of an lz4 frame is %x", b[6])
-				}
-				b = mended(t, b)
+				t.Fatal("an lz4 frame in format 0")
 			}
 			inner, err := storage.Decompress(codec, b, 1<<30)
 			if err != nil {
@@ -185,23 +182,6 @@ func oldMessages(t *testing.T, magic int8, set []byte, whole bool) []kmsg.Messag
 		t.Fatalf("%d bytes are left in a wrapper", len(set))
 	}
 	return all
-}
-
-// mended gives an lz4 frame of format 0 the checksum that readers of today insist on.
-func mended(t *testing.T, frame []byte) []byte {
-	t.Helper()
-	if _, err := storage.Decompress(storage.CodecLz4, frame, 1<<30); err == nil {
-		t.Fatal("an lz4 frame in format 0 has the right checksum")
-	}
-	frame = bytes.Clone(frame)
-	for i := range 256 {
-		frame[6] = byte(i)
-		if _, err := storage.Decompress(storage.CodecLz4, frame, 1<<30); err == nil {
-			return frame
-		}
-	}
-	t.Fatal("no checksum fits an lz4 frame")
-	return nil
 }
 
 // newBatch encodes records with kmsg. Headers are added, for old clients to miss.

@@ -8,20 +8,12 @@ import (
 	"github.com/muster-io/muster/internal/kafka/recordbatch"
 )
 
-// decompress and compress are for what is in wrappers.
+// decompress is for what is in wrappers.
 func decompress(magic, codec int8, b []byte) ([]byte, error) {
 	if magic == Magic0 && codec == recordbatch.Lz4 {
-		b = withChecksum(b, rightChecksum)
+		b = withRightChecksum(b)
 	}
 	return recordbatch.Decompress(codec, b, maxInner)
-}
-
-func compress(coder *recordbatch.Coder, magic, codec int8, b []byte) ([]byte, error) {
-	b, err := coder.Compress(codec, b)
-	if err == nil && magic == Magic0 && codec == recordbatch.Lz4 {
-		b = withChecksum(b, historicChecksum)
-	}
-	return b, err
 }
 
 // An lz4 frame begins with four bytes that say so, and a descriptor: flags, block size,
@@ -33,13 +25,9 @@ const (
 	lz4LengthBytes = 8
 )
 
-func rightChecksum(frame []byte, end int) byte { return lz4Checksum(frame[len(lz4Magic):end]) }
-
-func historicChecksum(frame []byte, end int) byte { return lz4Checksum(frame[:end]) }
-
-// withChecksum returns a copy of the frame with another checksum of the descriptor. What
+// withRightChecksum returns a copy of the frame with the right checksum of the descriptor. What
 // is no frame stays as it is.
-func withChecksum(frame []byte, sum func(frame []byte, end int) byte) []byte {
+func withRightChecksum(frame []byte) []byte {
 	end := len(lz4Magic) + 2
 	if len(frame) <= end || string(frame[:len(lz4Magic)]) != lz4Magic {
 		return frame
@@ -51,7 +39,7 @@ func withChecksum(frame []byte, sum func(frame []byte, end int) byte) []byte {
 		return frame
 	}
 	frame = bytes.Clone(frame)
-	frame[end] = sum(frame, end)
+	frame[end] = lz4Checksum(frame[len(lz4Magic):end])
 	return frame
 }
 

@@ -21,17 +21,6 @@ import (
 	"github.com/muster-io/muster/internal/kafka/recordbatch"
 )
 
-// historicLz4 reads format 0, whose lz4 frames must have the wrong header checksum of Kafka 0.8.
-type historicLz4 struct{}
-
-func (historicLz4) Decompress(src []byte, codec kgo.CompressionCodecType) ([]byte, error) {
-	if codec == kgo.CodecLz4 {
-		src = slices.Clone(src)
-		src[6] ^= 0x1a ^ 0x82
-	}
-	return recordbatch.Decompress(int8(codec), src, 1<<20)
-}
-
 func TestFetchInEveryVersionAndCodec(t *testing.T) {
 	codecs := []kgo.CompressionCodec{kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression()}
 	r := newFetchRig(t, int32(len(codecs)), nil)
@@ -48,9 +37,6 @@ func TestFetchInEveryVersionAndCodec(t *testing.T) {
 	readers := map[*kgo.Client]int16{}
 	for version := range int16(19) {
 		opts := []kgo.Opt{kgo.ConsumeTopics("orders"), kgo.FetchMaxPartitionBytes(50_000), kgo.FetchMaxWait(time.Minute)}
-		if version < 2 {
-			opts = append(opts, kgo.WithDecompressor(historicLz4{}))
-		}
 		readers[r.reader(version, opts...)] = version
 		if version == 7 || version == 13 {
 			readers[r.reader(version, append(opts, kgo.DisableFetchSessions())...)] = version
@@ -69,7 +55,7 @@ func TestFetchInEveryVersionAndCodec(t *testing.T) {
 	for c, version := range readers {
 		for partition, records := range r.poll(c, len(codecs)) {
 			want := uint8(partition) // the number of its codec
-			if want == recordbatch.Zstd && version < 10 {
+			if want == recordbatch.Zstd && version < 10 || want == recordbatch.Lz4 && version < 2 {
 				want = recordbatch.None
 			}
 			if got := records[0]; got.Attrs.CompressionType() != want || (len(got.Headers) > 0) != (version >= 4) {

@@ -206,7 +206,7 @@ func TestProduceFollowsTheLimitOfTheTopic(t *testing.T) {
 	s, _ := newShell(t)
 	s.createLimited()
 	s.followLimits(s, "max.message.bytes="+smallLimit+" of topic small")
-	s.run(strings.Repeat("x", 100_000), "produce small", 0) // the limit applies after compression
+	s.run(strings.Repeat("x", 100_000), "produce small", 1, "line 1: a record of 100000 bytes") // it would fit if it were compressed
 }
 
 func TestProduceFollowsTheLimitOfKafka(t *testing.T) {

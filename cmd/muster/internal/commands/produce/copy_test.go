@@ -35,7 +35,7 @@ func withCopier(t *testing.T, limit string, test func(in io.Writer, kafka *kfake
 		}
 		r, w := io.Pipe()
 		c := &copier{sender: newSender(&topic{name: "t"}), input: r, keepPartition: true, notice: t.Logf}
-		k, startErr := kgo.NewClient(append(c.options(), kgo.SeedBrokers(kafka.ListenAddrs()...), kgo.Dialer(network.DialContext), kgo.ProducerBatchCompression(kgo.NoCompression()))...)
+		k, startErr := kgo.NewClient(append(c.options(), kgo.SeedBrokers(kafka.ListenAddrs()...), kgo.Dialer(network.DialContext))...)
 		must(startErr)
 		defer k.Close()
 		c.client, c.topic.brokers = k, k

@@ -47,8 +47,7 @@ func Command() *cli.Command {
 		Name:      "produce",
 		Usage:     "write each line of stdin as a record",
 		ArgsUsage: "TOPIC",
-		Description: `A broker applies max.message.bytes after compression, but the command refuses a record that exceeds both
-that limit and 999,936 bytes. The command needs no right but write.
+		Description: `The command needs no right but write. It does not compress; a topic's compression.type does.
 
 With --input json, each line has one object, and blank lines are skipped. A bad line ends the command. The fields are:
   value           required; a string is stored as its characters, null as null, and all else as its JSON text

@@ -51,6 +51,7 @@ func (s *sender) options() []kgo.Opt {
 		kgo.ManualFlushing(),
 		kgo.MaxBufferedRecords(maxRoundRecords),
 		kgo.ProducerBatchMaxBytes(records.MaxLine + firstBatchBytes),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), // a plain install of many clients cannot read the default, snappy
 		kgo.RecordPartitioner(&s.partitioner),
 		kgo.WithHooks(s.sent, s),
 	}

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// offeredBytes is the size up to which a record is sent whatever the topic's limit, because compression may make it fit.
+	// offeredBytes is the size up to which a record is sent without a request for the topic's limit.
 	offeredBytes = 999_936
 	// maxBlindLine bounds the memory for a wrong file if the topic does not.
 	maxBlindLine = 32 << 20
