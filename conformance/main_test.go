@@ -14,7 +14,7 @@
 //	stop_test.go      owners of partitions stand past their leases with commits due
 //	peers_clients_test.go  Kafka's own clients and tools, kadm, sarama and kcat keep offsets with the daemon
 //	outsiders_test.go every client of others writes, and reads what every other wrote; outsiders_go_test.go, outsiders_kcat_test.go
-//	                  and outsiders_programs_test.go are the clients
+//	                  and outsiders_programs_test.go are the clients, and outsiders_logs_test.go has them read compacted and replaced logs
 //	group_test.go     stock clients share a classic group through faults; group_run_test.go drives them, group_judge_test.go judges,
 //	                  and group_members_test.go, group_go_test.go and group_kcat_test.go are the clients
 //	consumer_test.go  the same for consumer groups and conversions; consumer_run_test.go extends the driver

@@ -43,14 +43,14 @@ import (
 //	2    message sets of magic 1
 //	3    a limit for the whole response; its first message is not cut
 //	4    record batches (magic 2), isolation level, last stable offset
-//	5    log start offset
+//	5    log start offset; an empty batch at the end of a log, after the wait: see 01_fetch_convert.go
 //	6    KAFKA_STORAGE_ERROR may be told
 //	7    fetch sessions
 //	9    the client's leader epoch is checked
 //	10   zstd; earlier versions get such batches uncompressed
 //	11   rack
 //	12   flexible; the current leader is told with NOT_LEADER_OR_FOLLOWER and
-//	     FENCED_LEADER_EPOCH
+//	     FENCED_LEADER_EPOCH; that empty batch comes without the wait
 //	13   topic ids in place of names; UNKNOWN_TOPIC_ID
 //	15   replica state in place of replica id
 //	16   addresses of the leaders told
@@ -60,10 +60,12 @@ const (
 	fetchMagic1        = 2
 	fetchWholeMessages = 3
 	fetchRecordBatches = 4
+	fetchEmptyBatch    = 5
 	fetchMax           = 18
 	fetchSessions      = 7
 	fetchZstd          = 10
 	fetchCurrentLeader = 12
+	fetchEmptyAtOnce   = 12
 	fetchTopicID       = 13
 	fetchLeaderAddress = 16
 )

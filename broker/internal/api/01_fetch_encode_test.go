@@ -23,6 +23,7 @@ type memoryRegion struct {
 func (m *memoryRegion) ReadAt(b []byte, at int64) (int, error) { return copy(b, m.b[at:]), m.err }
 func (m *memoryRegion) String() string                         { return "memory" }
 func (m *memoryRegion) Size() int                              { return len(m.b) }
+func (m *memoryRegion) Compacted() bool                        { return false }
 func (m *memoryRegion) Next() int64                            { return 0 }
 func (m *memoryRegion) Release()                               { m.released++ }
 func (m *memoryRegion) File() (*os.File, int64)                { return nil, 0 }

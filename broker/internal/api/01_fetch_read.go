@@ -33,6 +33,7 @@ type fetching struct {
 	failed             bool
 	full               bool // a partition has more than fits
 	stuffed            bool // so does the response as a whole
+	moves              bool // an empty batch is sure to move the client on
 }
 
 // fetchPart is one partition of a Fetch.
@@ -45,6 +46,7 @@ type fetchPart struct {
 	next    int64               // offset after what is in the response
 	regions []partition.Region  // the response has the records of
 	bytes   int                 // of them
+	empty   []byte              // the last batch without records that was passed over, or nil
 
 	held     int64 // the high watermark at which read_committed last found nothing, or 0
 	midAbort bool  // the response ends inside an aborted transaction
@@ -143,7 +145,9 @@ func (f *fetching) run(ctx context.Context, wait time.Duration, draining <-chan 
 }
 
 // ready tells whether there is no reason to wait for more.
-func (f *fetching) ready() bool { return f.failed || f.full || f.stuffed || f.bytes >= f.minBytes }
+func (f *fetching) ready() bool {
+	return f.failed || f.full || f.stuffed || f.moves || f.bytes >= f.minBytes
+}
 
 // watch asks every partition to tell when it has more.
 func (f *fetching) watch() []<-chan struct{} {
@@ -191,7 +195,7 @@ func (f *fetching) read(part *fetchPart) {
 		f.readOld(part, room)
 		return
 	}
-	region, aborted, err := f.nextRegion(part, max(room, 1))
+	region, aborted, err := f.nextRecords(part, max(room, 1))
 	if region != nil && f.version < fetchZstd {
 		region, err = f.h.withoutZstd(region, room)
 	}
@@ -200,6 +204,10 @@ func (f *fetching) read(part *fetchPart) {
 		return
 	}
 	if region == nil {
+		// An older client may ask for the same batch again, and would spin if it did not have to wait.
+		if f.version >= fetchEmptyAtOnce && f.endsEmpty(part) {
+			f.moves = true
+		}
 		return
 	}
 	if region.Size() > room && f.bytes > 0 {
@@ -251,10 +259,14 @@ func (f *fetching) finish(ctx context.Context) kmsg.Response {
 		f.withhold()
 	}
 	for i := range f.parts {
-		if f.parts[i].p != nil {
-			f.parts[i].tellOffsets()
-		} else if f.parts[i].kafka != nil {
-			f.tellKafka(&f.parts[i])
+		switch part := &f.parts[i]; {
+		case part.p != nil:
+			part.tellOffsets()
+			if f.endsEmpty(part) {
+				part.out.RecordBatches, part.bytes = part.empty, len(part.empty)
+			}
+		case part.kafka != nil:
+			f.tellKafka(part)
 		}
 	}
 	f.settle(ctx)

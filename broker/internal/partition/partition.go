@@ -100,6 +100,9 @@ type Region interface {
 	Next() int64 // the offset after the last record
 	Release()
 
+	// Compacted reports whether some of the batches may have no records.
+	Compacted() bool
+
 	// File is the open file in which the region begins at a position, nil if it lies
 	// elsewhere. It is not to be closed, nor used after Release.
 	File() (f *os.File, position int64)

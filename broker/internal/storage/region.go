@@ -43,6 +43,7 @@ type Region struct {
 	size    int64
 	base    int64
 	next    int64
+	gaps    bool // see segment
 }
 
 // Size is the length in bytes, at least that of a batch header.
@@ -50,6 +51,9 @@ func (r *Region) Size() int { return int(r.size) }
 
 // Next is the offset after the last record.
 func (r *Region) Next() int64 { return r.next }
+
+// Compacted reports whether some of the batches may have no records.
+func (r *Region) Compacted() bool { return r.gaps }
 
 // String names the region for errors.
 func (r *Region) String() string {
@@ -142,7 +146,7 @@ func (l *Log) regionBelow(v *view, offset, limit int64, maxBytes int) (*Region, 
 	if err != nil {
 		return nil, err
 	}
-	r := &Region{dir: l.dir, segment: c.seg.base, file: c.seg.log, at: c.position, base: first.BaseOffset}
+	r := &Region{dir: l.dir, segment: c.seg.base, file: c.seg.log, at: c.position, base: first.BaseOffset, gaps: c.seg.gaps}
 	end, next := v.cut(i, c, &first, int64(maxBytes))
 	if next > limit {
 		if c, _, err = l.locate(v, i, limit); err != nil || c.position == r.at {

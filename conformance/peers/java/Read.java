@@ -16,8 +16,16 @@ class Read {
         p.put("key.deserializer", "org.apache.kafka.common.serialization.ByteArrayDeserializer");
         p.put("value.deserializer", "org.apache.kafka.common.serialization.ByteArrayDeserializer");
         try (var consumer = new KafkaConsumer<byte[], byte[]>(p)) {
-            for (var group : Line.spansByGroup().entrySet()) read(consumer, group.getKey(), group.getValue());
+            if (args.length > 1) System.out.println(pass(consumer, new TopicPartition(args[1], 0)));
+            else for (var group : Line.spansByGroup().entrySet()) read(consumer, group.getKey(), group.getValue());
         }
+    }
+
+    /** Polls a partition without records until the position has left offset 0, and returns the position. */
+    static long pass(KafkaConsumer<byte[], byte[]> consumer, TopicPartition partition) throws Exception {
+        consumer.assign(List.of(partition));
+        for (long end = end(); consumer.position(partition) == 0 && System.currentTimeMillis() < end;) poll(consumer);
+        return consumer.position(partition);
     }
 
     static void read(KafkaConsumer<byte[], byte[]> consumer, String group, List<Line.Span> spans) throws Exception {

@@ -3,7 +3,7 @@
 const { Kafka, CompressionTypes, CompressionCodecs, logLevel } = require('kafkajs');
 const { bytes, text, grouped, headers } = require('./lines');
 
-CompressionCodecs[CompressionTypes.Snappy] = require('kafkajs-snappy');
+if (!process.env.PLAIN_INSTALL) CompressionCodecs[CompressionTypes.Snappy] = require('kafkajs-snappy');
 
 const codecs = { none: CompressionTypes.None, gzip: CompressionTypes.GZIP, snappy: CompressionTypes.Snappy };
 

@@ -231,6 +231,7 @@ func (r *region) Size() int               { return int(r.Reader.Size()) }
 func (r *region) Next() int64             { return r.next }
 func (r *region) String() string          { return r.prefix }
 func (r *region) File() (*os.File, int64) { return nil, 0 }
+func (r *region) Compacted() bool         { return true }
 func (r *region) Release()                {}
 
 // scan calls visit for the records below the watermark, in order, until it returns false.

@@ -281,6 +281,9 @@ func (r *Region) Size() int { return len(r.bytes) }
 // Next returns the offset after the last whole record.
 func (r *Region) Next() int64 { return r.next }
 
+// Compacted reports true, because Kafka does not tell which parts of a log it has compacted.
+func (r *Region) Compacted() bool { return true }
+
 // File returns nil, because the region is in memory.
 func (r *Region) File() (*os.File, int64) { return nil, 0 }
 
