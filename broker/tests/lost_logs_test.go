@@ -40,8 +40,8 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// afterLoss is the first offset of a log that replaces a short one. A daemon that was down while a log was placed
-// on it cannot tell that from a loss. The product places logs only on live daemons, but tests do otherwise.
+// afterLoss is the first offset of a log that replaces a short one. A daemon also takes a log for lost that was
+// placed on it before its first start. The product places logs only on live daemons, but tests do otherwise.
 const afterLoss = 2_000_000_000
 
 // appendRecords appends n records to partition 0 of a topic.
@@ -926,4 +926,45 @@ func TestLogThatReturnsFromAsideMarksItsGroupsAgain(t *testing.T) {
 		}
 		return ""
 	})
+}
+
+func TestGapOfAReplacedLogIsNoLag(t *testing.T) {
+	t.Parallel()
+	cfg := few(t)
+	d := daemontest.Start(t, cfg)
+	create(t, openStore(t, d), "t", 1, 1)
+	appendRecords(t, d, "t", 4)
+	commitOffset(t, d, "g", "t", 4)
+	must(t, alterShare(t, d, "share", 0))
+	must(t, d.Close())
+	must(t, os.RemoveAll(filepath.Join(cfg.DataDir, "logs", "t-0")))
+	p := registry.TopicPartition{Topic: "t"}
+	wantLag := func(when string, want int64) {
+		t.Helper()
+		offsets := []int64{0, 4, afterLoss - 1, afterLoss}
+		ends, err := groupClient(t, d).Ends(t.Context(), []registry.TopicPartition{p}, func(registry.TopicPartition) []int64 { return offsets }, nil)
+		must(t, err)
+		for _, offset := range append(offsets, 7) { // the last one is not announced
+			if lag := ends.Lag(p, offset); lag != want {
+				t.Errorf("%s, the lag from offset %d is %d, want %d", when, offset, lag, want)
+			}
+		}
+	}
+	d = daemontest.Start(t, cfg)
+	wantLag("without a record", 0)
+	appendRecords(t, d, "t", 3)
+	wantLag("with three records", 3)
+	wait.For(t, func() string {
+		if got := groupClient(t, d).DescribeShares(t.Context(), 0, "share")["share"]; got.Err != nil || got.Partitions[p].Lag != 3 {
+			return fmt.Sprintf("the share group has %+v", got)
+		}
+		return ""
+	})
+
+	var below kadm.Offsets
+	below.AddOffset("t", 0, afterLoss+1, -1)
+	_, err := kadm.NewClient(newClient(t, d)).DeleteRecords(t.Context(), below)
+	must(t, errors.Join(err, d.Close()))
+	d = daemontest.Start(t, cfg)
+	wantLag("when the gap's segment is gone", 3)
 }

@@ -26,12 +26,13 @@ func (c *Client) StableEnds(ctx context.Context, partitions []registry.TopicPart
 // Ends says where logs end, and how much of them is left to read.
 type Ends struct {
 	Offsets map[registry.TopicPartition]int64 // the high watermarks
-	tails   map[registry.TopicPartition]*tail // of the logs that have had transactions
+	tails   map[registry.TopicPartition]*tail // of the logs that have had transactions or a gap
 }
 
-// tail is what transactions mean for the readers of one log.
+// tail is what transactions and a gap mean for the readers of one log.
 type tail struct {
 	stable, recordsEnd int64
+	gapEnd             int64
 	open               *OpenTransaction
 	// unread counts the offsets without a record to read between a reader's offset and recordsEnd.
 	unread map[int64]int64
@@ -47,10 +48,18 @@ func (e Ends) RecordsEnd(p registry.TopicPartition) int64 {
 	return e.Offsets[p]
 }
 
+// GapEnd returns the offset of the first record of a log that has replaced a lost one, or 0.
+func (e Ends) GapEnd(p registry.TopicPartition) int64 {
+	if t := e.tails[p]; t != nil {
+		return t.gapEnd
+	}
+	return 0
+}
+
 // Lag returns how many records a log has from an offset on. It is negative past the end.
 func (e Ends) Lag(p registry.TopicPartition, offset int64) int64 {
 	if t := e.tails[p]; t != nil && offset <= e.Offsets[p] {
-		return max(t.recordsEnd-offset-t.unread[offset], 0)
+		return max(t.recordsEnd-offset-max(t.unread[offset], t.gapEnd-offset), 0)
 	}
 	return e.Offsets[p] - offset
 }
@@ -70,7 +79,7 @@ func (e Ends) Waits(p registry.TopicPartition, offset int64) bool {
 	return t != nil && t.open != nil && offset <= t.stable && (t.drained[offset] || e.Lag(p, offset) == e.Lag(p, t.stable))
 }
 
-// Ends asks where logs end. It is like ListOffsets, and for logs without transactions it sends the
+// Ends asks where logs end. It is like ListOffsets, and for logs without transactions or a gap it sends the
 // same requests. For the others it calls readers, which returns the offsets for which the
 // caller will ask [Ends.Lag] and [Ends.Waits]. Lag omits the latest 1,000 markers of a log.
 //
@@ -130,12 +139,12 @@ func tailRequest(list []registry.TopicPartition, offsets map[registry.TopicParti
 }
 
 func newTail(told private.Tail, offsets []int64) *tail {
-	t := &tail{stable: told.Stable, recordsEnd: told.RecordsEnd, unread: map[int64]int64{}, drained: map[int64]bool{}}
+	t := &tail{stable: told.Stable, recordsEnd: told.RecordsEnd, gapEnd: told.GapEnd, unread: map[int64]int64{}, drained: map[int64]bool{}}
 	if told.Stable < told.End {
 		t.open = openTransaction(told.Open)
 	}
 	for i := range min(len(offsets), len(told.Markers)) {
-		t.unread[offsets[i]] = told.Markers[i]
+		t.unread[offsets[i]] = told.Markers[i] + max(told.GapEnd-offsets[i], 0)
 	}
 	return t
 }

@@ -50,6 +50,7 @@ type delivery struct {
 	movedTo     atomic.Int64                 // the offset of a move that clearLostLogs has yet to look at, or None
 	awaited     atomic.Int64                 // the end that WaitEnd has learned last, or None
 	logEnd      atomic.Int64                 // for the lag; None while it is unknown
+	listed      atomic.Pointer[logOffset]    // the last end that followEnds has got, or nil
 	endFetched  atomic.Bool                  // a fetch has set logEnd since followEnds last looked
 	consumed    prometheus.Counter           // nil without Config.Metrics
 	lateError   sync.Once                    // logs the first error after the partition was lost

@@ -1,12 +1,14 @@
 package consumer
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/muster-io/muster/internal/base/pause"
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -59,28 +61,36 @@ func (d *driver) followEnds() {
 		before := failures
 		failures = d.fetch.links.Failures()
 		if failures == before {
-			list = slices.DeleteFunc(list, func(o *delivery) bool { return o.endFetched.Swap(false) || o.caughtUp() })
+			list = slices.DeleteFunc(list, func(o *delivery) bool {
+				lag, known := o.lag()
+				fetched := o.endFetched.Swap(false)
+				return known && (fetched || lag == 0)
+			})
 		}
 		for i, end := range d.listOffsets(d.ctx, d.c.cfg.Isolation, list, slices.Repeat([]int64{timestampLatest}, len(list))) {
 			if end.err != nil {
 				end.offset = offsets.None
+			} else {
+				list[i].listed.Store(&end)
 			}
 			list[i].logEnd.Store(end.offset)
 		}
 	}
 }
 
-// caughtUp reports whether the delivery is known to have no lag.
-func (o *delivery) caughtUp() bool {
-	end := o.logEnd.Load()
-	return end != offsets.None && o.next.Load() >= end
+// lag returns how many records the log has from the next one on. A fetch does not tell of the gap in a log that
+// replaces a lost one, so the lag is unknown from a jump of the log's end until followEnds has asked.
+func (o *delivery) lag() (_ int64, known bool) {
+	end, listed := o.logEnd.Load(), cmp.Or(o.listed.Load(), &logOffset{})
+	lag := max(end-max(o.next.Load(), listed.gapEnd), 0)
+	mayHaveGap := lag >= private.MinGap && end-listed.offset >= private.MinGap
+	return lag, end >= 0 && !mayHaveGap
 }
 
 // Lags implements membership.ReadingWork.
 func (d *driver) Lags(yield func(registry.Partition, int64) bool) {
 	for _, o := range d.table.all() {
-		end := o.logEnd.Load()
-		if end >= 0 && o.begun() && !yield(o.Partition, max(end-o.next.Load(), 0)) {
+		if lag, known := o.lag(); known && o.begun() && !yield(o.Partition, lag) {
 			return
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
@@ -358,6 +359,7 @@ type logOffset struct {
 	offset int64
 	epoch  int32
 	err    error
+	gapEnd int64 // see private.Tail
 }
 
 // listLimit bounds one ListOffsets request to all brokers, with the lookup before it. The client's
@@ -407,6 +409,7 @@ func (d *driver) askOffsets(ctx context.Context, level Isolation, list []registr
 		t.Partitions = append(t.Partitions, p)
 	}
 	req := kmsg.NewPtrListOffsetsRequest()
+	req.UnknownTags.Set(private.TagTail, nil)
 	if level == ReadCommitted {
 		req.IsolationLevel = client.ReadCommitted
 	}
@@ -436,7 +439,8 @@ func (d *driver) askOffsets(ctx context.Context, level Isolation, list []registr
 		for _, t := range res.Topics {
 			for _, p := range t.Partitions {
 				if i, ok := index[registry.TopicPartition{Topic: t.Topic, Number: p.Partition}]; ok {
-					out[i] = logOffset{p.Offset, p.LeaderEpoch, kerr.ErrorForCode(p.ErrorCode)}
+					tail, _ := client.ReadTail(&p.UnknownTags)
+					out[i] = logOffset{p.Offset, p.LeaderEpoch, kerr.ErrorForCode(p.ErrorCode), tail.GapEnd}
 				}
 			}
 		}

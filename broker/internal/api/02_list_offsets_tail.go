@@ -16,7 +16,7 @@ import (
 // maxTailOffsetsBytes is the size of the longest valid list of offsets.
 const maxTailOffsetsBytes = 1 + private.MaxTailOffsets*len("9223372036854775807,")
 
-// addTails answers private.TagTail, with which Muster's tools keep markers out of lag.
+// addTails answers private.TagTail, with which Muster's tools keep markers and gaps out of lag.
 func (h *handlers) addTails(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 	if !client.HasField(&req.UnknownTags, private.TagTail) {
 		return
@@ -33,18 +33,18 @@ func (h *handlers) addTails(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsets
 			}
 			p, _ := h.partition(topicRef{name: topic.Topic}, out.Partition, -1)
 			if log, ok := partition.TransactionsOf(p); ok {
-				addTail(log, &req.Topics[i].Partitions[j].UnknownTags, out)
+				addTail(log, p.GapEnd(), &req.Topics[i].Partitions[j].UnknownTags, out)
 			}
 		}
 	}
 }
 
-func addTail(log partition.Transactional, asked *kmsg.Tags, out *listedOffset) {
+func addTail(log partition.Transactional, gapEnd int64, asked *kmsg.Tags, out *listedOffset) {
 	state := log.TransactionState()
-	if !state.Used {
+	if !state.Used && gapEnd == 0 {
 		return
 	}
-	tail := private.Tail{End: state.HighWatermark, Stable: state.Stable, RecordsEnd: state.RecordsEnd}
+	tail := private.Tail{End: state.HighWatermark, Stable: state.Stable, RecordsEnd: state.RecordsEnd, GapEnd: gapEnd}
 	if state.OpenProducer >= 0 {
 		tail.Open = private.NewOpen(state.OpenProducer, state.OpenSince, time.Now())
 	}

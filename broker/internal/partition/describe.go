@@ -10,3 +10,6 @@ func (p *Local) EpochEnd(epoch int32) (known int32, end int64) { return p.log.Ep
 
 // Producers implements Partition.
 func (p *Local) Producers() []Producer { return p.log.Producers() }
+
+// GapEnd implements Partition.
+func (p *Local) GapEnd() int64 { return p.log.GapEnd() }

@@ -82,6 +82,7 @@ type Partition interface {
 	Segments(list []storage.SegmentInfo) ([]storage.SegmentInfo, error)
 
 	Start() int64         // the first offset that can be read
+	GapEnd() int64        // the first offset that has had a record, if the log replaces a lost one; else 0
 	End() int64           // one past the last record stored, acknowledged or not
 	HighWatermark() int64 // one past the last record that readers may see
 	LeaderEpoch() int32   // the epoch that Append writes into batches

@@ -29,6 +29,8 @@ type fakeLog struct {
 func (l *fakeLog) Start() int64       { return l.start }
 func (l *fakeLog) LeaderEpoch() int32 { return int32(len(l.epochEnds)) }
 
+func (*fakeLog) GapEnd() int64 { return 0 }
+
 func (l *fakeLog) EpochEnd(epoch int32) (int32, int64) {
 	if epoch < 0 || int(epoch) >= len(l.epochEnds) {
 		return -1, -1

@@ -28,6 +28,7 @@ type Stored struct {
 // Log is what the machines ask of a partition's log. No method waits for the disk.
 type Log interface {
 	Start() int64
+	GapEnd() int64
 	LeaderEpoch() int32
 	EpochEnd(epoch int32) (known int32, end int64)
 }
@@ -89,7 +90,7 @@ func (s Stored) Summary(log Log, end int64, deadLetters int) Summary {
 	p := private.SharePartition{Start: s.start, LogStart: log.Start(), End: end, Finished: s.finishedIn(0, maxOffset), Lag: -1,
 		FinishedMs: s.history.FinishedMs, Redelivered: s.history.Redelivered, GivenUp: s.history.GivenUp,
 		DeadLetters: lastOf(s.history.DeadLetters, deadLetters)}
-	if from := max(s.start, p.LogStart); s.start >= 0 {
+	if from := max(s.start, p.LogStart, log.GapEnd()); s.start >= 0 {
 		p.Lag = max(0, end-from-s.finishedIn(from, end-1))
 	}
 	for m := range within(s.marks, p.LogStart, maxOffset) {

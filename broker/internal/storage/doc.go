@@ -39,13 +39,15 @@
 //   - <offset>.producers (Muster's): a snapshot of the idempotent producers' state. Version 1 adds
 //     open transactions, each producer's last marker, the offsets of the latest markers, and the
 //     length and CRC of each .txnindex.
-//   - cluster-id (Muster's, as plain text): the cluster that has served the log. The daemon writes it.
+//   - cluster-id (Muster's, as plain text): the cluster that has served the log, and a revision of its
+//     registry. The daemon writes it.
 //   - <topic id>.losses (Muster's, as JSON): the daemon's copy of the registry's record of lost records.
 //   - clean-close (Muster's): the end of the log at a clean shutdown.
 //   - log-start-offset (Muster's): the first readable offset after records were deleted.
 //   - recovery-point (Muster's): the first segment that may be unsynced, for topics with flush
 //     settings.
 //   - min-leader-epoch (Muster's): the leader epoch that began after the last loss of records.
+//   - gap-end (Muster's): the offset of the first record of a log that has replaced a lost one.
 //   - times-checked (empty): a mark that the time indexes have been checked as described below.
 //   - compaction (Muster's): the progress of compaction.
 //   - journal-incarnation (Muster's): the id that ties the log to its journal entries.
@@ -63,7 +65,7 @@
 //
 //   - Records keep their offsets, so the log has gaps. A fetch from a missing offset starts at the
 //     next record.
-//   - Clients may receive empty batches. Compaction keeps the last batch of each segment, and each
+//   - Some batches have no records. Compaction keeps the last batch of each segment, and each
 //     producer's last batches so that the daemon recognises retries.
 //   - A log that replaces a lost one begins with such a gap; see Options.FirstOffset.
 //   - Compaction removes records without a key that were written before the topic became compacted.

@@ -35,6 +35,7 @@ type Log struct {
 	producers *producers
 	epochs    epochs
 	minEpoch  minEpoch
+	gapEnd    int64 // see GapEnd
 	closed    bool
 	announced int64 // all below is synced, being synced, or covered by WillAwait
 

@@ -6,6 +6,7 @@ import (
 	"math"
 	"path/filepath"
 
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/kafka/recordbatch"
 )
 
@@ -16,6 +17,8 @@ import (
 const (
 	minEpochName   = "min-leader-epoch"
 	minEpochFormat = "version: 0\nepoch: %d\n"
+	gapEndName     = "gap-end"
+	gapEndFormat   = "version: 0\noffset: %d\n"
 )
 
 // minEpoch is the epoch that began after the last loss.
@@ -88,6 +91,41 @@ func (o *opener) writeGap() (bases []int64, _ error) {
 		return nil, err
 	}
 	return []int64{0, end}, active.close()
+}
+
+// GapEnd returns the offset of the first record of a log that has replaced a lost one, or 0.
+func (l *Log) GapEnd() int64 { return l.gapEnd }
+
+// findGapEnd returns where the gap of writeGap ends. It keeps that offset in a file, because retention removes the gap,
+// and a group's offset may stay in it for longer.
+func (o *opener) findGapEnd() (int64, error) {
+	if o.compacted.gaps < private.MinGap {
+		return 0, nil
+	}
+	var saved int64
+	data, err := readSmallFile(o.fs, o.dir, gapEndName)
+	if err != nil && !errors.Is(err, ErrNotExist) {
+		return 0, fmt.Errorf("read %s: %w", filepath.Join(o.dir, gapEndName), err)
+	}
+	if _, err := fmt.Sscanf(string(data), gapEndFormat, &saved); err != nil || saved > o.end {
+		saved = 0 // the file is malformed, or of another log
+	}
+	first := o.segments[0]
+	if first.base > 0 {
+		return saved, nil
+	}
+	h, err := newCursor(first, 0, first.size, headerSize).header()
+	end := h.BaseOffset // a compaction may have joined the gap to the next segment
+	if h.NumRecords == 0 {
+		end = h.Next()
+	}
+	if err != nil || end < private.MinGap || end <= saved { // a read reports the damage
+		return saved, nil
+	}
+	if err := writeSmallFile(o.fs, o.dir, gapEndName, fmt.Appendf(nil, gapEndFormat, end)); err != nil && !isDiskFull(err) {
+		return 0, err
+	}
+	return end, nil
 }
 
 // refuseReplacement returns ErrReplaced for MustExist if this log has replaced the one that the Options' epoch

@@ -149,8 +149,12 @@ func (o *opener) build() (*Log, error) {
 	if err := o.beginFlushPolicy(last.base); err != nil {
 		return nil, err
 	}
+	gapEnd, err := o.findGapEnd()
+	if err != nil {
+		return nil, err
+	}
 	l := &Log{
-		dir: o.dir, opts: o.opts, active: last, position: o.size, tail: o.tail, minEpoch: o.minEpoch,
+		dir: o.dir, opts: o.opts, active: last, position: o.size, tail: o.tail, minEpoch: o.minEpoch, gapEnd: gapEnd,
 		producers: newProducers(o.opts.MaxProducers),
 		durable:   newWatermark(o.end), kick: make(chan struct{}, 1), syncDone: make(chan struct{}),
 	}

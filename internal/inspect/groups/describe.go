@@ -194,6 +194,7 @@ type Row struct {
 	ahead        int64 // how far InTopic is past InRegistry, if a client of Kafka may have committed it
 	absent       bool  // the daemons do not know its topic
 	drained      bool  // its owner has read all that precedes an open transaction
+	gapEnd       int64 // see groupapi.Ends.GapEnd
 	trailing     int64 // how many offsets at the end of its log have no plain or committed record
 }
 

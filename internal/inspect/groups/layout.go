@@ -313,6 +313,7 @@ func (d *Description) setEnds(topics *keys.Topics, ends groupapi.Ends, pending g
 		if end, ok := ends.Offsets[p]; ok && topics.Exists[r.Topic] {
 			r.LogEnd, r.Lag, r.TopicLag = new(end), lagOf(ends, p, r.Offset), lagOf(ends, p, r.InTopic)
 			r.trailing = end - ends.RecordsEnd(p)
+			r.gapEnd = ends.GapEnd(p)
 		} else {
 			_, r.endUnknown = topics.Logs[r.Topic][r.Partition]
 		}

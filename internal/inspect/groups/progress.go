@@ -81,6 +81,7 @@ func (r *Row) sample(inTopic groupapi.Offset) lag.Partition {
 		Misdirected:  r.unheard,
 		End:          r.LogEnd,
 		Markers:      r.trailing,
+		GapEnd:       r.gapEnd,
 		Lag:          r.Lag,
 		Expired:      r.expired,
 		Transaction:  r.Transaction != nil,

@@ -53,12 +53,13 @@ func (j *Judge) Step(now time.Time, s *Sample) {
 		}
 		p.judgeStall(r, &j.cadence, j.streams[r.Stream])
 		t.shift += p.countBacklog(now, r, moved)
-		p.followLag(now, j.at, r, s.Share, p.offset-before)
+		consumed := max(p.offset, r.GapEnd) - max(before, r.GapEnd)
+		p.followLag(now, j.at, r, s.Share, consumed)
 		if p.counts {
 			t.addPartition(max(*p.lag(r), 0), p.backlog)
 		}
 		if moved && !p.unread {
-			t.addCommit(max(p.offset-before, 0))
+			t.addCommit(max(consumed, 0))
 			j.noteCommit(now, r, s.Share, first)
 		}
 	}

@@ -58,7 +58,7 @@ func (p *pace) lag(r *Partition) *int64 {
 	case r.Withheld:
 		return new(int64)
 	case p.uncommitted && r.awaitsFirstCommit():
-		return new(r.recordsEnd() - p.offset)
+		return new(r.recordsEnd() - max(p.offset, r.GapEnd))
 	case p.mayCommitLastRecord && r.Owned && r.Lag != nil && *r.Lag == 1:
 		return new(int64)
 	}
@@ -83,7 +83,7 @@ func (p *pace) step(now, previous time.Time, r *Partition) (moved bool) {
 		p.idleSince = now
 	}
 	p.seenAt = now
-	p.expired = r.Expired && r.recordsEnd() > p.offset
+	p.expired = r.Expired && r.recordsEnd() > max(p.offset, r.GapEnd)
 	p.paused = r.PauseOrdered && r.hasLag()
 	p.failing = r.Failing
 	p.member = r.Member

@@ -164,6 +164,18 @@ func TestRule2LagIsWhatTheOwnerCouldCommit(t *testing.T) {
 	}
 }
 
+func TestRule2TheGapOfAReplacedLogIsNoLag(t *testing.T) {
+	f := prompt()
+	f.neverCommitted = true
+	g := newGroup(t, f)
+	f.end, f.GapEnd = 2e9, 2e9
+	g.never(600, stalled)
+	f.end += 5
+	if v := g.run(600); !stalled(v) || v.Stalls[0].Lag != 5 {
+		t.Errorf("with five records after the gap, the stalls are %+v", v.Stalls)
+	}
+}
+
 func TestRule3ALagOfOneMayBeTheLastRecord(t *testing.T) {
 	f, other := prompt(), prompt()
 	f.read, f.committed = 9, 9

@@ -46,6 +46,7 @@ type Partition struct {
 
 	End         *int64 // of the log
 	Markers     int64  // how many offsets at the end of the log have no plain or committed record
+	GapEnd      int64  // no offset below it has had a record, because the log replaces a lost one
 	Lag         *int64 // below 0 if Offset is past the end
 	Expired     bool   // the log has no records left
 	Transaction bool   // the partition waits for an open transaction

@@ -10,7 +10,7 @@ import (
 // The tagged fields with which tools ask how transactions affect a group. Their values are JSON.
 const (
 	// TagTail belongs to ListOffsets. At the top of a request it is empty, and asks for a Tail in
-	// each partition whose log has had a transaction. In a partition of the request it lists the
+	// each partition whose log has had a transaction or a gap. In a partition of the request it lists the
 	// offsets for Tail.Markers. At the top of the response it is empty, and says that the logs are
 	// in Kafka, which reports no Tail.
 	TagTail = 10051
@@ -22,11 +22,15 @@ const (
 // MaxTailOffsets is how many offsets a request may list for one partition.
 const MaxTailOffsets = 10_000
 
-// A Tail describes the end of a log that has had a transaction.
+// MinGap is the least size of the gap with which a log begins that replaces a lost one.
+const MinGap = 1_000_000_000
+
+// A Tail describes the end of a log that has had a transaction or a gap.
 type Tail struct {
-	End        int64 `json:"end"`         // the high watermark
-	Stable     int64 `json:"stable"`      // the last stable offset
-	RecordsEnd int64 `json:"records_end"` // the offset after the last plain or committed record
+	End        int64 `json:"end"`              // the high watermark
+	Stable     int64 `json:"stable"`           // the last stable offset
+	RecordsEnd int64 `json:"records_end"`      // the offset after the last plain or committed record
+	GapEnd     int64 `json:"gap_end,omitzero"` // no offset below it has had a record in this log
 	// Open is the transaction that begins at Stable, if that is below End.
 	Open Open `json:"open,omitzero"`
 	// Markers has, for each offset of the request, the number of markers from there to RecordsEnd.

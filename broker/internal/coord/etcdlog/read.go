@@ -211,6 +211,9 @@ func encode(records []coordkeys.Record, next, end int64, epoch int32, maxBytes i
 	return b, next
 }
 
+// GapEnd implements partition.Partition. A log in etcd never replaces a lost one.
+func (*Log) GapEnd() int64 { return 0 }
+
 // Region implements partition.Partition.
 func (l *Log) Region(offset int64, maxBytes int) (partition.Region, error) {
 	b, next, err := l.read(offset, maxBytes)
