@@ -73,7 +73,7 @@ func (d *Daemon) assemble() {
 	d.logs = logs.New(logs.Options{
 		DataDir: cfg.DataDir, FS: cfg.FS, Disk: d.disk, RetentionCheck: cfg.RetentionCheck,
 		MaxOpen: maxLogs, ExtraInternal: maxLogs / 8, ExpectedInternal: int(cfg.OffsetsTopicPartitions), Borrowed: d.zk.connections,
-		SetClosed: d.registration.SetClosed, VerifyCluster: d.registration.VerifyStrays, Pulse: &d.topicsPulse, Metrics: d.metrics, Logger: d.log,
+		SetClosed: d.registration.SetClosed, VerifyCluster: d.registration.VerifyCluster, Pulse: &d.topicsPulse, Metrics: d.metrics, Logger: d.log,
 		ClusterID: d.dir.ClusterID, Failures: d.failures,
 	})
 	d.state = cluster.NewState(cfg.ID, d.logs, d.metrics)

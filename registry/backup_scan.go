@@ -49,7 +49,8 @@ func scanBackup(ctx context.Context, st Store, root Root, emit func(KV) error) (
 		}
 		ofProcess := kv.Lease != 0 || root.Locate(kv.Key).Kind == KindProtocol
 		ofRestore := kv.Key == root.Restored() || kv.Key == root.Restoring()
-		if ofProcess || ofRestore || isClusterKey(kv.Key) {
+		ofDisk := strings.HasPrefix(kv.Key, root.Key(openedLogsPath))
+		if ofProcess || ofRestore || ofDisk || isClusterKey(kv.Key) {
 			continue
 		}
 		stale, err := isStaleStat(ctx, root, kv, nodes)

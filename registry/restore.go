@@ -17,6 +17,14 @@ import (
 // backup or recovered (see [Resumption]), in milliseconds since 1970. Backups omit it.
 func (r Root) Restored() string { return r.Key("/cluster/restored") }
 
+// OpenedLogs returns the key in which a daemon notes which of its logs it has never opened. Backups omit it,
+// because the daemon may open them later.
+func (r Root) OpenedLogs(broker int32) string {
+	return r.Key(openedLogsPath) + strconv.Itoa(int(broker))
+}
+
+const openedLogsPath = "/cluster/opened_logs/"
+
 func restoredAt(root Root, now time.Time) KV {
 	return KV{Key: root.Restored(), Value: strconv.AppendInt(nil, now.UnixMilli(), 10)}
 }

@@ -197,3 +197,24 @@ func TestGroupsCommitAtTheLimitOfOpenFiles(t *testing.T) {
 	commitsTo(t, d, "Wide")
 	showing(t, d.HTTPAddress(), map[string]float64{"muster_ready": 1, "muster_partitions_open": 90, "muster_partitions_failed": 23})
 }
+
+func TestLogsThatHadNoFilesAreNotLost(t *testing.T) {
+	if !isolate.Run(t, nil) {
+		return
+	}
+	must(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: 160, Max: 1000})) // 80 logs
+	cfg := few(t)
+	d := daemontest.Start(t, cfg)
+	create(t, openStore(t, d), "wide", 100, 1)
+	produce(t, producer(t, d), "wide", 0, "kept")
+	must(t, d.Close())
+
+	must(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: 1000, Max: 1000}))
+	said := &locked.Buffer{}
+	cfg.Logger = slog.New(slog.NewTextHandler(said, nil))
+	d = daemontest.Start(t, cfg)
+	if first := produce(t, producer(t, d), "wide", 99, "first"); first != 0 {
+		t.Errorf("the first record has the offset %d", first)
+	}
+	wantNoLoss(t, openStore(t, d), said)
+}

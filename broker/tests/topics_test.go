@@ -220,7 +220,7 @@ func TestTopicMadeAnewGetsANewLog(t *testing.T) {
 	deleteTopic(t, st, "orders")
 	create(t, st, "orders", 1, 7)
 	d = daemontest.Start(t, cfg)
-	if at := produce(t, producer(t, d), "orders", 0, "newer"); at != afterLoss {
+	if at := produce(t, producer(t, d), "orders", 0, "newer"); at != 0 {
 		t.Errorf("after the restart the first record has offset %d", at)
 	}
 	if names := logDirs(t, dir, "stray"); len(names) != 1 || !strings.HasPrefix(names[0], "orders-0.") {
@@ -263,7 +263,7 @@ func TestStrayLogs(t *testing.T) {
 	if got := fmt.Sprint(logDirs(t, dir, "logs")); got != "[no partition pay-ments-0]" {
 		t.Errorf("logs: %s", got)
 	}
-	if !said.HasLine("moved aside", "30 days after a restore") {
+	if !said.HasLine("moved aside", "24 hours") {
 		t.Error("not a word of it")
 	}
 	must(t, d.Close())

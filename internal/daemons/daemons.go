@@ -275,7 +275,7 @@ func Forget(ctx context.Context, st registry.Store, root registry.Root, id int32
 			id, safetext.Count(d.Partitions, "partition"), safetext.List(slices.Sorted(maps.Keys(d.topics)), 10))
 	}
 	res, err := st.Txn(ctx, registry.Txn{If: []registry.Cond{registry.Absent(root.Broker(id))},
-		Then: []registry.Op{registry.Delete(key(root, id)), cutover.In(root).DeleteSource(id)}})
+		Then: []registry.Op{registry.Delete(key(root, id)), registry.Delete(root.OpenedLogs(id)), cutover.In(root).DeleteSource(id)}})
 	if err != nil {
 		return fmt.Errorf("forget broker %d: %w", id, err)
 	}

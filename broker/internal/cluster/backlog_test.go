@@ -25,7 +25,7 @@ func TestLargeTopicHoldsUpNothing(t *testing.T) {
 			list = append(list, fmt.Sprintf(`"%d":[9]`, p))
 		}
 		value := fmt.Sprintf(`{"version":1,"partitions":{%s},"topic_id":"5f8a21f0-0000-4000-8000-%012x"}`, strings.Join(list, ","), id)
-		nd.apply([]registry.Event{{KV: registry.KV{Key: "/brokers/topics/" + topic, Value: []byte(value), CreateRevision: rev, ModRevision: rev}}})
+		nd.apply(t.Context(), []registry.Event{{KV: registry.KV{Key: "/brokers/topics/" + topic, Value: []byte(value), CreateRevision: rev, ModRevision: rev}}})
 	}
 	serves := func(topic string, number int32, want error) {
 		t.Helper()
@@ -35,7 +35,7 @@ func TestLargeTopicHoldsUpNothing(t *testing.T) {
 	}
 	drain := func() {
 		for nd.logs.Backlog() > 0 {
-			nd.execute(planBacklog())
+			nd.execute(t.Context(), planBacklog())
 		}
 	}
 	put("large", 3*logs.BatchSize, 1)
@@ -44,7 +44,7 @@ func TestLargeTopicHoldsUpNothing(t *testing.T) {
 	if nd.logs.Backlog() != 3*logs.BatchSize {
 		t.Fatalf("%d in line", nd.logs.Backlog())
 	}
-	nd.execute(planBacklog())
+	nd.execute(t.Context(), planBacklog())
 	serves("large", logs.BatchSize-1, nil)
 	serves("large", logs.BatchSize, kerr.NotLeaderForPartition)
 	put("large", 2*logs.BatchSize, 2)
@@ -53,7 +53,7 @@ func TestLargeTopicHoldsUpNothing(t *testing.T) {
 	serves("large", 2*logs.BatchSize-1, nil)
 	serves("large", 2*logs.BatchSize, kerr.UnknownTopicOrPartition)
 	put("other", 2*logs.BatchSize, 3)
-	nd.apply([]registry.Event{{KV: registry.KV{Key: "/brokers/topics/other", ModRevision: rev}, Deleted: true}})
+	nd.apply(t.Context(), []registry.Event{{KV: registry.KV{Key: "/brokers/topics/other", ModRevision: rev}, Deleted: true}})
 	drain()
 	serves("other", 0, kerr.UnknownTopicOrPartition)
 	put("small", 2, 4)

@@ -39,7 +39,7 @@ func BenchmarkOneChangeAmongTopics(b *testing.B) {
 			t, events := following(b, n)
 			b.ReportAllocs()
 			for i := 0; b.Loop(); i++ {
-				t.apply(events[4*(i%n)+1:][:1])
+				t.apply(b.Context(), events[4*(i%n)+1:][:1])
 			}
 		})
 	}

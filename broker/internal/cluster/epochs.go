@@ -13,19 +13,6 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// expectLogs names the logs that must exist at the start. Partitions are placed only on
-// live brokers, so an earlier run has served the topics that predate this registration.
-func (r *Reconciler) expectLogs(initial []registry.Event) {
-	key, id := r.opts.Root.Broker(r.state.brokerID), r.state.brokerID
-	self := slices.IndexFunc(initial, func(e registry.Event) bool { return e.Key == key && !e.Deleted })
-	for _, e := range initial {
-		if at := r.opts.Root.Locate(e.Key); at.Kind == registry.KindTopic && (self < 0 || e.CreateRevision < initial[self].CreateRevision) {
-			topic, _ := r.planner.catalog.Topic(at.Topic)
-			r.logs.Expect(ledBy(topic, id))
-		}
-	}
-}
-
 // publishEpochs writes the leader epochs that logs have begun to the registry, where the
 // other daemons read them, until ctx ends.
 func (r *Reconciler) publishEpochs(ctx context.Context) {

@@ -27,14 +27,14 @@ func TestEventsGiveWhatAListGives(t *testing.T) {
 				events = append(events, randomEvent(r, keys, rev))
 				rev++
 			}
-			nd.apply(events)
+			nd.apply(t.Context(), events)
 		}
 		fresh := newNode(t)
 		var events []registry.Event
 		for _, key := range slices.Sorted(maps.Keys(keys)) {
 			events = append(events, registry.Event{KV: keys[key]})
 		}
-		fresh.apply(events)
+		fresh.apply(t.Context(), events)
 		if got, want := shown(nd), shown(fresh); !reflect.DeepEqual(got, want) {
 			t.Fatalf("seed %d:\n got  %+v\n want %+v", seed, got, want)
 		}
@@ -105,7 +105,7 @@ func TestUnreadableRecordIsNoDeletion(t *testing.T) {
 	nd := newNode(t)
 	put := func(key, value string, rev int64) catalog.Change {
 		ch := nd.planner.catalog.Apply([]registry.Event{{KV: registry.KV{Key: key, Value: []byte(value), CreateRevision: 2, ModRevision: rev}}})
-		nd.execute(nd.planner.plan(nd.state.Snapshot(), ch))
+		nd.execute(t.Context(), nd.planner.plan(nd.state.Snapshot(), ch))
 		return ch
 	}
 	put("/brokers/topics/t", `{"version":1,"partitions":{"0":[1]},"topic_id":"5f8a21f0-0000-4000-8000-000000000001"}`, 2)
@@ -129,7 +129,7 @@ func TestUnreadableRecordIsNoDeletion(t *testing.T) {
 		t.Errorf("%+v", topic)
 	}
 	var none []api.Topic
-	nd.apply([]registry.Event{{KV: registry.KV{Key: "/brokers/topics/t", ModRevision: 9}, Deleted: true}})
+	nd.apply(t.Context(), []registry.Event{{KV: registry.KV{Key: "/brokers/topics/t", ModRevision: 9}, Deleted: true}})
 	if got := slices.Collect(nd.state.Snapshot().Topics.All()); !reflect.DeepEqual(got, none) {
 		t.Errorf("after its deletion %+v is shown", got)
 	}

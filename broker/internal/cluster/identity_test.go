@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/storage"
 	"github.com/muster-io/muster/registry"
 )
@@ -21,14 +22,14 @@ func TestIDOfARecordWithoutOne(t *testing.T) {
 		want    string
 	}{{2, someID}, {7, ""}} {
 		nd := newNode(t)
-		nd.apply([]registry.Event{record(2, 2, named)})
-		nd.apply([]registry.Event{record(8, c.created, unnamed)})
+		nd.apply(t.Context(), []registry.Event{record(2, 2, named)})
+		nd.apply(t.Context(), []registry.Event{record(8, c.created, unnamed)})
 		due, _, _ := nd.janitor.due(time.Now())
 		a, adopt := due["t"]
 		if a.id != c.want || !adopt {
 			t.Errorf("created at %d: id %q, %v", c.created, a.id, adopt)
 		}
-		nd.apply([]registry.Event{record(9, c.created, "{")})
+		nd.apply(t.Context(), []registry.Event{record(9, c.created, "{")})
 		if _, adopt := nd.janitor.adoptions["t"]; adopt {
 			t.Error("what cannot be read is to be adopted")
 		}
@@ -70,7 +71,7 @@ func TestWhatIsPutAsideAtAStart(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := nd.logs.SetAsideStrays(nd.planner.catalog.Stray); err != nil {
+	if err := nd.logs.SetAsideStrays(nd.planner.catalog.Stray, logs.Known{}); err != nil {
 		t.Fatal(err)
 	}
 	for name, stay := range stays {
@@ -106,11 +107,11 @@ func TestAnotherTopicInOneStep(t *testing.T) {
 	} {
 		nd := newNode(t)
 		if c.seen {
-			nd.apply([]registry.Event{first})
+			nd.apply(t.Context(), []registry.Event{first})
 		} else if err := storage.EnsureIdentity(storage.OS{}, nd.logDir("t", 0), storage.TopicID(uuid.MustParse(someID))); err != nil {
 			t.Fatal(err)
 		}
-		nd.apply(c.step)
+		nd.apply(t.Context(), c.step)
 		if id := nd.logs.StoredTopicID(registry.TopicPartition{Topic: "t"}); id != other {
 			t.Errorf("%s: the log is that of %q", name, id)
 		}

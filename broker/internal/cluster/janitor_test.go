@@ -17,7 +17,7 @@ func TestErrandAskedForMeanwhile(t *testing.T) {
 	nd := newNode(t)
 	e := nd.janitor
 	mark := func(revision int64) {
-		nd.apply([]registry.Event{{KV: registry.KV{Key: registry.Root("").DeletedTopic("t"), ModRevision: revision, CreateRevision: revision}}})
+		nd.apply(t.Context(), []registry.Event{{KV: registry.KV{Key: registry.Root("").DeletedTopic("t"), ModRevision: revision, CreateRevision: revision}}})
 	}
 	withoutID := []registry.Event{record(6, 6, `{"version":1,"partitions":{"0":[9]}}`)}
 	later := time.Now().Add(time.Minute)
@@ -37,9 +37,9 @@ func TestErrandAskedForMeanwhile(t *testing.T) {
 		t.Errorf("still to be done: %v", due)
 	}
 
-	nd.apply(withoutID)
+	nd.apply(t.Context(), withoutID)
 	adopt, _, _ := e.due(later)
-	nd.apply(withoutID) // written without an id again
+	nd.apply(t.Context(), withoutID) // written without an id again
 	if !e.adoptTopic(t.Context(), "t", adopt["t"]) {
 		t.Fatal("the first was not done")
 	}
@@ -72,7 +72,7 @@ func TestWhoMakesUpAnID(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		nd.apply([]registry.Event{record(2, 2, `{"version":1,"partitions":`+partitions+`}`)})
+		nd.apply(t.Context(), []registry.Event{record(2, 2, `{"version":1,"partitions":`+partitions+`}`)})
 		if adopt, _, _ := e.due(time.Now()); len(adopt) != c.now {
 			t.Errorf("%+v: adopts %v", c, adopt)
 		}
@@ -113,7 +113,7 @@ func TestTurnsOfDeletions(t *testing.T) {
 		nd.planner.brokerID = id
 		e := nd.janitor
 		before := time.Now()
-		nd.apply(events)
+		nd.apply(t.Context(), events)
 		after := time.Now()
 		for topic, want := range map[string]time.Duration{"t": rank * deletionTurn, "u": (rank + 1) * deletionTurn} {
 			if at := e.deletions[topic]; at.Before(before.Add(want)) || at.After(after.Add(want)) {

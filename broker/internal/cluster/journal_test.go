@@ -29,7 +29,7 @@ func serveTopics(t *testing.T, dir string) *node {
 	nd := newNode(t, func(o *logs.Options) { o.DataDir = dir })
 	for i, topic := range []string{"__consumer_offsets", "orders"} {
 		value := `{"version":1,"partitions":{"0":[9],"1":[9]},"topic_id":"5f8a21f0-0000-4000-8000-00000000000` + string(rune('1'+i)) + `"}`
-		nd.apply([]registry.Event{{KV: registry.KV{Key: "/brokers/topics/" + topic, Value: []byte(value), CreateRevision: 2, ModRevision: 2}}})
+		nd.apply(t.Context(), []registry.Event{{KV: registry.KV{Key: "/brokers/topics/" + topic, Value: []byte(value), CreateRevision: 2, ModRevision: 2}}})
 	}
 	return nd
 }
@@ -79,7 +79,7 @@ func TestInternalTopicsShareAJournal(t *testing.T) {
 			t.Errorf("%s: %v, high watermark %d, want %d", topic, err, p.HighWatermark(), want)
 		}
 	}
-	if err := second.logs.SetAsideStrays(second.planner.catalog.Stray); err != nil {
+	if err := second.logs.SetAsideStrays(second.planner.catalog.Stray, logs.Known{}); err != nil {
 		t.Error(err)
 	}
 	stop(second)

@@ -25,7 +25,7 @@ func TestLogsLeaveFilesForOthers(t *testing.T) {
 			list = append(list, fmt.Sprintf(`"%d":[9]`, p))
 		}
 		value := fmt.Sprintf(`{"version":1,"partitions":{%s},"topic_id":"5f8a21f0-0000-4000-8000-%012x"}`, strings.Join(list, ","), topic[0])
-		nd.apply([]registry.Event{{KV: registry.KV{Key: "/brokers/topics/" + topic, Value: []byte(value), CreateRevision: rev, ModRevision: rev}}})
+		nd.apply(t.Context(), []registry.Event{{KV: registry.KV{Key: "/brokers/topics/" + topic, Value: []byte(value), CreateRevision: rev, ModRevision: rev}}})
 	}
 	served := func(topic string, partitions, want int) {
 		t.Helper()
@@ -48,7 +48,7 @@ func TestLogsLeaveFilesForOthers(t *testing.T) {
 	served("b", 3, 1)
 	put("a", 1)
 	nd.logs.Retry(time.Now().Add(time.Hour))
-	nd.execute(planBacklog())
+	nd.execute(t.Context(), planBacklog())
 	served("b", 3, 2)
 	put("a", 1)
 	served("a", 1, 1)

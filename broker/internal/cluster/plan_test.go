@@ -68,7 +68,7 @@ func TestPlan(t *testing.T) {
 			"blockCommits " + show + "retireLogs(vanished) enqueueLogs openBatch " + show + "purgeCommits " + end},
 	} {
 		nd := newNode(t)
-		nd.apply(events{topicRecord(someID, 1)})
+		nd.apply(t.Context(), events{topicRecord(someID, 1)})
 		if got := describe(nd.planner.plan(nd.state.Snapshot(), nd.planner.catalog.Apply(c.events))); got != c.want {
 			t.Errorf("%s:\n got %s\nwant %s", c.name, got, c.want)
 		}
@@ -89,22 +89,22 @@ func TestLogsFollowRandomChanges(t *testing.T) {
 			case 0:
 				id = uuid.NewString()
 			case 1:
-				nd.apply([]registry.Event{topicRecord(id, []int{1, 3, most}[r.IntN(3)])})
+				nd.apply(t.Context(), []registry.Event{topicRecord(id, []int{1, 3, most}[r.IntN(3)])})
 			case 2:
-				nd.apply([]registry.Event{{KV: registry.KV{Key: "/brokers/topics/t"}, Deleted: true}})
+				nd.apply(t.Context(), []registry.Event{{KV: registry.KV{Key: "/brokers/topics/t"}, Deleted: true}})
 			case 3:
-				nd.apply([]registry.Event{leader(r.IntN(4), 8+r.IntN(2), round)})
+				nd.apply(t.Context(), []registry.Event{leader(r.IntN(4), 8+r.IntN(2), round)})
 			case 4:
-				nd.apply([]registry.Event{put("/config/topics/t", fmt.Sprintf(`{"version":1,"config":{"retention.ms":"%d"}}`, round))})
+				nd.apply(t.Context(), []registry.Event{put("/config/topics/t", fmt.Sprintf(`{"version":1,"config":{"retention.ms":"%d"}}`, round))})
 			case 5:
 				nd.logs.Retry(time.Now().Add(time.Hour))
 			case 6:
-				nd.execute(planBacklog())
+				nd.execute(t.Context(), planBacklog())
 			}
 		}
-		nd.apply([]registry.Event{topicRecord(id, 4)})
+		nd.apply(t.Context(), []registry.Event{topicRecord(id, 4)})
 		nd.logs.Retry(time.Now().Add(time.Hour))
-		nd.execute(planBacklog())
+		nd.execute(t.Context(), planBacklog())
 		topic, _ := nd.state.Snapshot().Topics.Get("t")
 		for number := range int32(most) {
 			info, _ := topic.Partition(number)

@@ -81,9 +81,13 @@ type Reconciler struct {
 	janitor  *janitor
 	reported map[string]bool // errors that were logged
 
-	queued chan struct{} // wakes Run
-	mu     sync.Mutex
-	queue  []registry.Event
+	applied        int64 // the revision of the registry that the catalog shows
+	openedRevision int64 // of the daemon's openedLogs, or 0
+
+	queued   chan struct{} // wakes Run
+	mu       sync.Mutex
+	queue    []registry.Event
+	enqueued int64 // the revision that the queue leads to
 }
 
 // NewReconciler returns the only writer of a State.
@@ -98,9 +102,10 @@ func NewReconciler(s *State, o Options) *Reconciler {
 func (r *Reconciler) ServeKafka(serves func(topic string) bool) { r.planner.catalog.ServeKafka(serves) }
 
 // Enqueue accepts the events of a registry.View without blocking.
-func (r *Reconciler) Enqueue(_ registry.Snapshot, events []registry.Event) {
+func (r *Reconciler) Enqueue(now registry.Snapshot, events []registry.Event) {
 	r.mu.Lock()
 	r.queue = append(r.queue, events...)
+	r.enqueued = now.Revision
 	r.mu.Unlock()
 	pause.Signal(r.queued)
 }
@@ -110,25 +115,33 @@ func (r *Reconciler) dequeue() []registry.Event {
 	defer r.mu.Unlock()
 	events := r.queue
 	r.queue = nil
+	r.applied = r.enqueued
 	return events
 }
 
 // Load applies the view's initial events and opens all logs of this node.
 func (r *Reconciler) Load(ctx context.Context, clusterID string) error {
+	record, restored, err := r.readOpened(ctx)
+	if err != nil {
+		return err
+	}
 	events := r.dequeue()
 	ch := r.planner.catalog.Apply(events)
-	r.expectLogs(events)
-	if err := r.logs.SetAsideStrays(r.planner.catalog.Stray); err != nil {
+	if err := r.logs.SetAsideStrays(r.planner.catalog.Stray, logs.Known{From: restored, To: record.Revision}); err != nil {
 		return err
+	}
+	// The start goes on without the new record, because no new log is served before a later write has succeeded.
+	if err := r.logs.RecordOpened(ctx, r.writeOpened, r.expectLogs(events, record)); err != nil {
+		r.opts.Logger.Warn("a log that is missing at the next start may be taken for lost", "error", err)
 	}
 	initial := r.state.Snapshot()
 	initial.ClusterID = clusterID
-	r.execute(r.planner.plan(initial, ch))
+	r.execute(ctx, r.planner.plan(initial, ch))
 	for r.logs.Backlog() > 0 {
 		if ctx.Err() != nil {
 			return fmt.Errorf("open logs, %d to come: %w", r.logs.Backlog(), context.Cause(ctx))
 		}
-		r.execute(planBacklog())
+		r.execute(ctx, planBacklog())
 	}
 	r.opts.Pulse.Beat()
 	return nil
@@ -143,9 +156,9 @@ func (r *Reconciler) Run(ctx context.Context, silent <-chan struct{}) {
 	var warned time.Time
 	for {
 		r.opts.Pulse.Beat()
-		r.execute(planReopen(r.logs.Retry(time.Now())))
+		r.execute(ctx, planReopen(r.logs.Retry(time.Now())))
 		if r.logs.Backlog() > 0 {
-			r.execute(planBacklog())
+			r.execute(ctx, planBacklog())
 			r.state.notify(0)
 			pause.Signal(r.queued) // look for events, then continue
 		}
@@ -159,7 +172,7 @@ func (r *Reconciler) Run(ctx context.Context, silent <-chan struct{}) {
 		case <-time.After(wait):
 		case <-r.logs.DiskError():
 		case <-r.queued:
-			r.apply(r.dequeue())
+			r.apply(ctx, r.dequeue())
 		case <-silent:
 			if time.Since(warned) > silenceWarnInterval {
 				warned = time.Now()
@@ -169,14 +182,14 @@ func (r *Reconciler) Run(ctx context.Context, silent <-chan struct{}) {
 	}
 }
 
-func (r *Reconciler) apply(events []registry.Event) {
+func (r *Reconciler) apply(ctx context.Context, events []registry.Event) {
 	if len(events) > 0 {
-		r.execute(r.planner.plan(r.state.Snapshot(), r.planner.catalog.Apply(events)))
+		r.execute(ctx, r.planner.plan(r.state.Snapshot(), r.planner.catalog.Apply(events)))
 		r.state.notify(events[len(events)-1].ModRevision)
 	}
 }
 
-func (r *Reconciler) execute(steps []step) {
+func (r *Reconciler) execute(ctx context.Context, steps []step) {
 	for _, s := range steps {
 		switch s := s.(type) {
 		case reportInvalid:
@@ -187,7 +200,7 @@ func (r *Reconciler) execute(steps []step) {
 		case blockCommits:
 			r.opts.Coordinator.BlockCommits(s.topic)
 		case reconfigureLogs:
-			r.execute(planReopen(r.logs.Reconfigure(s)))
+			r.execute(ctx, planReopen(r.logs.Reconfigure(s)))
 		case publish:
 			r.state.publish(s)
 		case syncCoordinator:
@@ -197,7 +210,7 @@ func (r *Reconciler) execute(steps []step) {
 		case enqueueLogs:
 			r.logs.Enqueue(s...)
 		case openBatch:
-			r.logs.OpenBatch()
+			r.logs.OpenBatch(ctx, r.writeOpened)
 		case reopenLogs:
 			r.logs.Reopen(s)
 		case purgeCommits:

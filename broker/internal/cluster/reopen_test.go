@@ -51,7 +51,7 @@ func TestAPartitionOpenedForItsSettingsKnowsWhatItRefused(t *testing.T) {
 		rev := int64(1)
 		put := func(key, value string) {
 			rev++
-			nd.apply([]registry.Event{{KV: registry.KV{Key: key, Value: []byte(value), CreateRevision: rev, ModRevision: rev}}})
+			nd.apply(t.Context(), []registry.Event{{KV: registry.KV{Key: key, Value: []byte(value), CreateRevision: rev, ModRevision: rev}}})
 		}
 		put("/config/topics/orders", later)
 		put("/brokers/topics/orders", topic)

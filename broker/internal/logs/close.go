@@ -21,7 +21,7 @@ const (
 	// LeaderChanged means a new leader or leader epoch. The directory stays.
 	LeaderChanged Reason = iota
 	// Vanished means that the partition left the registry without a deletion. The
-	// directory is kept aside for a day.
+	// directory is kept aside for a day, or for good if it is foreign.
 	Vanished
 	// Deleted means that the topic was deleted. The directory is removed.
 	Deleted
@@ -96,7 +96,8 @@ func (m *Manager) Retire(list []Removal) {
 
 // SetAsideStrays treats the directories for which stray returns true as Vanished. Call it
 // before any log is opened.
-func (m *Manager) SetAsideStrays(stray func(topic string, number int32, id uuid.UUID) bool) error {
+func (m *Manager) SetAsideStrays(stray func(topic string, number int32, id uuid.UUID) bool, known Known) error {
+	m.dirs.known = known
 	return m.dirs.setAsideStrays(stray)
 }
 

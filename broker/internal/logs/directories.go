@@ -37,24 +37,22 @@ type directories struct {
 	kick chan struct{} // wakes sweepLoop
 	// clusterID returns the id of the daemon's cluster; see foreign.go.
 	clusterID func() string
+	known     Known // belongs to the goroutine that opens logs
 	// verifyCluster must succeed before stray logs are removed.
 	verifyCluster func(ctx context.Context) error
 	// forget, if set, is called for each stray log that is removed.
 	forget func(storage.JournalID)
 
 	mu       sync.Mutex
-	strays   map[string][]string // asideBase -> directories in stray/
-	foreign  map[string]bool     // those directories that may be another cluster's
+	strays   map[string][]string  // asideBase -> directories in stray/
+	foreign  map[string]uuid.UUID // those that never expire, with their topics' ids
 	failures *retrylog.Tracker
 }
 
 const (
-	// strayRetention is how long a log unknown to the registry is kept, so that restoring an
-	// old backup of the registry does not lose data at once.
+	// strayRetention is how long the log of a deleted topic is kept if the daemon has not seen the deletion.
 	strayRetention = 24 * time.Hour
-	// strayKept adds the time for which verifyCluster fails after a restore.
-	strayKept     = "24 hours, but at least until 30 days after a restore of the registry"
-	sweepInterval = time.Hour
+	sweepInterval  = time.Hour
 )
 
 func newDirectories(path string, log *slog.Logger, clusterID func() string, verifyCluster func(ctx context.Context) error) *directories {
@@ -65,7 +63,7 @@ func newDirectories(path string, log *slog.Logger, clusterID func() string, veri
 		clusterID:     clusterID,
 		verifyCluster: verifyCluster,
 		strays:        map[string][]string{},
-		foreign:       map[string]bool{},
+		foreign:       map[string]uuid.UUID{},
 		failures:      retrylog.NewTracker(log),
 	}
 }
@@ -130,12 +128,12 @@ func (d *directories) setAside(topic string, number int32, why Reason) error {
 	if err := d.move(from, to); err != nil {
 		return fmt.Errorf("move %s aside: %w", from, err)
 	}
-	kept := strayKept
+	kept := "24 hours"
 	if keep {
 		d.mu.Lock()
 		d.addStray(base, to)
-		if d.foreign[to] {
-			kept = "until you delete it, because it may belong to another cluster"
+		if _, isForeign := d.foreign[to]; isForeign {
+			kept = "until you delete it, because it may be of another cluster, or newer than a restored registry"
 		}
 		d.mu.Unlock()
 	}
@@ -212,7 +210,7 @@ func (d *directories) findStrays() error {
 func (d *directories) addStray(base, dir string) {
 	d.strays[base] = append(d.strays[base], dir)
 	if !d.isOwn(dir) {
-		d.foreign[dir] = true
+		d.markForeign(dir)
 	}
 }
 
@@ -312,7 +310,7 @@ func (d *directories) removeStrays(ctx context.Context, now time.Time) error {
 		return nil
 	}
 	if err := d.verifyCluster(ctx); err != nil {
-		// After a restore this lasts for weeks, and nothing is wrong. The next regular sweep asks again.
+		// The next regular sweep asks again.
 		d.log.Error("stray logs cannot be removed, trying again later", "error", err)
 		return nil
 	}
@@ -322,7 +320,8 @@ func (d *directories) removeStrays(ctx context.Context, now time.Time) error {
 // hasExpired reports whether a stray may be removed. The caller holds mu.
 func (d *directories) hasExpired(stray string, now time.Time) bool {
 	_, since, _ := parseStrayName(filepath.Base(stray))
-	return !d.foreign[stray] && now.Sub(since) >= strayRetention
+	_, isForeign := d.foreign[stray]
+	return !isForeign && now.Sub(since) >= strayRetention
 }
 
 func (d *directories) anyExpired(now time.Time) bool {

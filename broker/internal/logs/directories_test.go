@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -149,11 +150,51 @@ func TestForeignLogsStayUntilTheyAreDeleted(t *testing.T) {
 		}
 		d.sweep(t.Context(), time.Now().Add(1000*strayRetention))
 		names, err := readNames(d.stray())
-		if err != nil || len(names) != 2 || !slices.Equal(d.foreignNames(), names) || !strings.HasPrefix(names[0], "other-0.") {
+		if err != nil || len(names) != 2 || !slices.EqualFunc(d.foreignNames(), names, strings.HasPrefix) || !strings.HasPrefix(names[0], "other-0.") {
 			t.Fatalf("stray/ has %v, %v, and the report has %v", names, err, d.foreignNames())
 		}
 	}
 	if err := os.RemoveAll(d.stray()); err != nil || len(d.foreignNames()) > 0 {
 		t.Errorf("after their deletion the report has %v, %v", d.foreignNames(), err)
+	}
+}
+
+func TestOnlyTheLogsOfDeletedTopicsExpire(t *testing.T) {
+	for name, c := range map[string]struct {
+		mark    string
+		known   Known
+		expires bool
+	}{
+		"deleted":                         {"own 7\n", Known{To: 7}, true},
+		"deleted after a restore":         {"own 7\n", Known{From: 5, To: 9}, true},
+		"deleted under Muster 0.10":       {"own\n", Known{}, true},
+		"orphaned by a backup":            {"own 7\n", Known{From: 100}, false},
+		"orphaned, and then a restart":    {"own 7\n", Known{From: 100, To: 120}, false},
+		"orphaned by a snapshot of etcd":  {"own 7\n", Known{To: 6}, false},
+		"orphaned under Muster 0.10":      {"own\n", Known{From: 100}, false},
+		"of a cluster with a longer name": {"owner 7\n", Known{To: 7}, false},
+		"with a mark that is cut off":     {"own 7", Known{To: 80}, false},
+	} {
+		path := t.TempDir()
+		start := func(known Known) *directories {
+			d := newDirectories(path, slog.New(slog.DiscardHandler), ownCluster, func(context.Context) error { return nil })
+			d.known = known
+			if err := d.setAsideStrays(func(string, int32, uuid.UUID) bool { return true }); err != nil {
+				t.Fatal(err)
+			}
+			return d
+		}
+		dir := filepath.Join(path, "logs", "t-0")
+		if err := errors.Join(storage.EnsureIdentity(storage.OS{}, dir, storage.TopicID(uuid.New())), os.WriteFile(filepath.Join(dir, clusterFile), []byte(c.mark), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		if reported := start(c.known).foreignNames(); (len(reported) == 0) != c.expires {
+			t.Errorf("%s: the report has %v", name, reported)
+		}
+		d := start(Known{To: 1000}) // nothing tells of the restore any more
+		d.sweep(t.Context(), time.Now().Add(1000*strayRetention))
+		if left, err := readNames(d.stray()); err != nil || (len(left) == 0) != c.expires {
+			t.Errorf("%s: stray/ has %v, error %v", name, left, err)
+		}
 	}
 }

@@ -7,12 +7,12 @@
 // This is what a daemon does with a log in each case:
 //
 //   - The topic is deleted. The daemon closes the log, moves it to deleting/ and removes it.
-//   - The topic vanishes without a deletion request: an old backup was restored, keys were deleted
-//     by hand, or the daemon was down during the deletion. The daemon moves the log to stray/ and
-//     logs that. It removes the log after 24 hours, but only if the registry has this cluster's
-//     /cluster/id, and not within 30 days of a restore.
-//   - The registry does not know a log that this cluster has never served. The daemon moves the log
-//     to stray/, and muster status names it until an operator deletes it.
+//   - The topic vanishes without a deletion request: keys were deleted by hand, or the daemon was
+//     down during the deletion. The daemon moves the log to stray/ and logs that. It removes the log
+//     after 24 hours, but only if the registry has this cluster's /cluster/id.
+//   - The registry does not know a log that this cluster has never served, or has not served since
+//     the registry was restored. The daemon moves the log to stray/, and muster status names it
+//     until an operator deletes it.
 //   - The topic reappears with the same id. The daemon moves the log back from stray/.
 //   - A topic has the same name but another id. The daemon starts a new log and treats the old one
 //     as above.
@@ -40,7 +40,8 @@
 //   - a log with flush settings was not closed cleanly;
 //   - recovery cuts off a damaged or incomplete batch;
 //   - a log is shorter than it was at its last clean close, or before a failed sync;
-//   - the log of an existing topic is missing or emptied when the daemon starts.
+//   - the log of an existing topic is missing or emptied when the daemon starts, unless the registry
+//     shows that the daemon has never opened it, and no group has an offset above 0 there.
 //
 // A fetch in the old epoch gets FENCED_LEADER_EPOCH, and OffsetForLeaderEpoch tells the client
 // where that epoch ends. franz-go then reports ErrDataLoss and continues there. Clients without

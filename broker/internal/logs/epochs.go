@@ -4,19 +4,10 @@ import (
 	"slices"
 
 	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/registry"
 )
 
 // A log that may have lost records begins a new leader epoch by itself, so it does not
 // have to wait for the registry. The registry is updated afterwards.
-
-// Expect notes that the logs existed before the daemon started: if one is missing, its
-// records are lost.
-func (m *Manager) Expect(ids []registry.TopicPartition) {
-	for _, id := range ids {
-		m.expected[id] = true
-	}
-}
 
 // ahead reports whether the log has a later leader epoch than the registry.
 func (e *Entry) ahead() bool { return e.Log != nil && e.Log.LeaderEpoch() > e.Epoch }

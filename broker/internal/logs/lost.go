@@ -50,7 +50,7 @@ func (m *Manager) replacement(e *Entry) Replacement {
 // is no exception, since the restore that brings the topic back also brings back its groups' offsets.
 func (m *Manager) mustExist(e *Entry) bool {
 	marked := m.replacement(e) != Replacement{}
-	return m.expected[e.TopicPartition] && !marked && !registry.IsInternal(e.Topic, e.TopicID)
+	return m.expected[e.TopicPartition] != 0 && !marked && !registry.IsInternal(e.Topic, e.TopicID)
 }
 
 // NewLoss receives a value when Lost has a new entry.
@@ -128,7 +128,7 @@ type Found struct {
 func (m *Manager) noteFound(e *Entry, end int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.found = append(m.found, Found{TopicPartition: e.TopicPartition, TopicID: e.TopicID, End: end, Late: !m.expected[e.TopicPartition]})
+	m.found = append(m.found, Found{TopicPartition: e.TopicPartition, TopicID: e.TopicID, End: end, Late: m.expected[e.TopicPartition] == 0})
 	pause.Signal(m.newFound)
 }
 

@@ -73,6 +73,8 @@ type Entry struct {
 	Spec
 	Log *partition.Local // set if it is open
 	Err error            // set if the last attempt to open it failed
+	// Unopened is set if the daemon is known never to have served the log.
+	Unopened bool
 
 	backoff time.Duration // the last delay after a failure
 	opened  time.Time
@@ -112,7 +114,7 @@ type Manager struct {
 	metrics *metrics
 
 	decoders storage.Decoders
-	expected map[registry.TopicPartition]bool // see Expect
+	expected map[registry.TopicPartition]Past // see Expect
 	newEpoch chan struct{}
 	newLoss  chan struct{}
 	newFound chan struct{}
@@ -141,7 +143,7 @@ func New(o Options) *Manager {
 	o.Failures = cmp.Or(o.Failures, retrylog.NewTracker(o.Logger))
 	m := &Manager{opts: o, dirs: newDirectories(o.DataDir, o.Logger, o.ClusterID, o.VerifyCluster), diskError: make(chan struct{}, 1),
 		queued: map[registry.TopicPartition]bool{}, retries: map[registry.TopicPartition]time.Time{}, probes: map[registry.TopicPartition]probe{}, entries: map[registry.TopicPartition]*Entry{}}
-	m.expected, m.retiring, m.newEpoch = map[registry.TopicPartition]bool{}, map[registry.TopicPartition]bool{}, make(chan struct{}, 1)
+	m.expected, m.retiring, m.newEpoch = map[registry.TopicPartition]Past{}, map[registry.TopicPartition]bool{}, make(chan struct{}, 1)
 	m.marked, m.newLoss = map[registry.TopicPartition]Replacement{}, make(chan struct{}, 1)
 	m.newFound = make(chan struct{}, 1)
 	m.metrics = newMetrics(o.Metrics, m.allEntries)

@@ -1,6 +1,7 @@
 package logs
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -31,6 +32,7 @@ func nextBackoff(last time.Duration) time.Duration {
 // Enqueue adds entries to the backlog of logs to open.
 func (m *Manager) Enqueue(list ...Entry) {
 	for _, e := range list {
+		e.Unopened = e.previous == nil && m.expected[e.TopicPartition] != MayHaveExisted
 		m.put(e)
 		m.queued[e.TopicPartition] = true
 		m.backlog = append(m.backlog, e.TopicPartition)
@@ -41,7 +43,7 @@ func (m *Manager) Enqueue(list ...Entry) {
 func (m *Manager) Backlog() int { return len(m.queued) }
 
 // OpenBatch opens up to BatchSize logs of the backlog.
-func (m *Manager) OpenBatch() {
+func (m *Manager) OpenBatch(ctx context.Context, record Recorder) {
 	var batch []Entry
 	for ; len(m.backlog) > 0 && len(batch) < BatchSize; m.backlog = m.backlog[1:] {
 		if id := m.backlog[0]; m.queued[id] {
@@ -50,9 +52,11 @@ func (m *Manager) OpenBatch() {
 		}
 	}
 	m.openAll(batch)
+	m.recordNew(ctx, record, batch)
+	m.serveAll(batch)
 }
 
-// openAll opens logs, records the outcomes in list, and schedules retries.
+// openAll opens logs, and puts the outcomes into list.
 func (m *Manager) openAll(list []Entry) {
 	fits, limit := m.fitting(list)
 	if i := slices.Index(fits, false); i >= 0 && time.Since(m.limitWarned) > warnInterval {
@@ -67,6 +71,13 @@ func (m *Manager) openAll(list []Entry) {
 		} else {
 			e.Err = fmt.Errorf("%w: %w", kerr.KafkaStorageError, ErrOpenFiles)
 		}
+	})
+}
+
+// serveAll lets requests find the outcomes of openAll, and schedules retries.
+func (m *Manager) serveAll(list []Entry) {
+	m.parallel(len(list), func(i int) {
+		e := &list[i]
 		switch {
 		case m.diskFull(e.Err):
 			e.backoff = min(nextBackoff(e.backoff), maxProbeBackoff)
@@ -74,6 +85,7 @@ func (m *Manager) openAll(list []Entry) {
 			e.backoff = nextBackoff(e.backoff)
 		default:
 			e.opened, e.previous = time.Now(), nil
+			m.dirs.markOwn(e.Topic, e.Number)
 		}
 		m.put(*e)
 	})
@@ -116,7 +128,6 @@ func (m *Manager) openAndReport(e *Entry) (*partition.Local, error) {
 		}
 		return nil, fmt.Errorf("%w: %w", kerr.KafkaStorageError, err)
 	}
-	m.dirs.markOwn(e.Topic, e.Number)
 	if m.mustExist(e) || e.returned {
 		m.noteFound(e, p.End())
 		e.returned = false
@@ -156,7 +167,7 @@ func (m *Manager) openLog(e *Entry, log *slog.Logger) (*partition.Local, storage
 		Journal:     journal,
 		TopicID:     storage.TopicID(e.TopicID),
 		LeaderEpoch: e.Epoch,
-		Existed:     m.expected[id],
+		Existed:     m.expected[id] == MayHaveExisted || m.replacement(e).FirstOffset > 0,
 		MustExist:   m.mustExist(e),
 		FirstOffset: m.replacement(e).FirstOffset,
 		Decoders:    &m.decoders,

@@ -107,6 +107,7 @@ func (m *Manager) Reopen(list []Entry) {
 	}
 	m.Retire(old)
 	m.openAll(next)
+	m.serveAll(next)
 	for i, e := range list {
 		if next[i].Err == nil && e.Log.Trouble() != nil {
 			m.logger(e.TopicPartition).Info("partition takes records again")

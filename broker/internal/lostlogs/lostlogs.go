@@ -4,7 +4,8 @@
 // those of its groups. The offsets below that record are a gap, as after compaction. So every client goes on
 // with that record, whether its position is stored or in its memory, and whether or not it knows epochs.
 // Package logs keeps the partition closed until the groups' offsets have been read. No offset is
-// changed, because the disk may only be unmounted.
+// changed, because the disk may only be unmounted. A log that the daemon has never opened begins at 0, if no
+// group has an offset above that.
 //
 // A log that is only shorter than it was is served at once, and reuses offsets. The package marks the groups that have read
 // beyond its end; see shorter.go, recall.go and keys.LostLog.
@@ -29,6 +30,7 @@ import (
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -45,7 +47,7 @@ const (
 
 	// gapUnit is the least distance from a committed offset to the first record of a new log. A running
 	// client may have read far beyond its last commit.
-	gapUnit = 1_000_000_000
+	gapUnit = private.MinGap
 	// No log has reached maxPlausibleOffset. A group that has committed more must not use up the new log's offsets.
 	maxPlausibleOffset = 1 << 52
 )
@@ -135,6 +137,9 @@ func (l *lostLog) getsGap() bool {
 	return l.entry != nil && !errors.Is(l.entry.Err, storage.ErrReplaced)
 }
 
+// neverExisted reports whether the daemon has never opened the missing log, and no group's offset says otherwise.
+func (l *lostLog) neverExisted() bool { return l.getsGap() && l.entry.Unopened && len(l.offsets) == 0 }
+
 // firstOffset returns the offset for the first record of the log that replaces l. It also exceeds the
 // first offsets of earlier replacements, for the readers that commit nothing.
 func (l *lostLog) firstOffset() int64 {
@@ -192,6 +197,10 @@ func (m *Marker) mark(ctx context.Context, entries []*logs.Entry) error {
 	var marked []logs.Replacement
 	for _, p := range slices.SortedFunc(maps.Keys(lost), groupapi.ComparePartitions) {
 		log := lost[p]
+		if log.neverExisted() {
+			marked = append(marked, logs.Replacement{TopicPartition: p, TopicID: log.topicID})
+			continue
+		}
 		var err error
 		if log.known, err = m.readLosses(ctx, log.id()); err != nil {
 			return fmt.Errorf("read the earlier losses of %s: %w", safetext.Partition(p.Topic, p.Number), err)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/google/uuid"
@@ -125,32 +124,6 @@ func (r *Registration) checkUnchanged() error {
 }
 
 const reloadPatience = time.Second
-
-// straysAfterRestore is how long a restore suspends the removal of stray logs.
-const straysAfterRestore = 30 * 24 * time.Hour
-
-// VerifyStrays returns an error unless logs that the registry does not know may be removed. After
-// a restore, they may hold the only copy of a topic that is younger than the backup.
-func (r *Registration) VerifyStrays(ctx context.Context) error {
-	if err := r.VerifyCluster(ctx); err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
-	defer cancel()
-	kv, _, err := registry.GetKey(ctx, r.opts.Store, r.opts.Root.Restored())
-	if err != nil {
-		return fmt.Errorf("read the time of the last restore: %w", err)
-	}
-	if kv == nil {
-		return nil
-	}
-	ms, _ := strconv.ParseInt(string(kv.Value), 10, 64) // an unreadable time counts as long ago
-	if until := time.UnixMilli(ms).Add(straysAfterRestore); time.Now().Before(until) {
-		return fmt.Errorf("the registry was restored, so they stay until %s: bring their topics back with muster topics create --topic-id, or delete them from stray/",
-			until.UTC().Format(time.DateOnly))
-	}
-	return nil
-}
 
 // VerifyCluster returns an error unless the registry still has this daemon's cluster id.
 // Call it before deleting data on the grounds that the registry does not know it.

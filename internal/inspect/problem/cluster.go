@@ -163,7 +163,7 @@ var ofCluster = []Row{
 		Kind:     "logs_foreign",
 		Code:     "log-foreign",
 		Severity: Warning,
-		Means:    "a daemon has found logs that its registry does not know, and that may belong to another cluster; it serves none of them, and never deletes them",
+		Means:    "a daemon has found logs that its registry does not know, and that may belong to another cluster or to topics that are newer than a restored backup; it serves none of them, and never deletes them",
 		Do:       "if the daemon has started with the wrong or an empty registry, stop it and bring the right one back; otherwise bring their topics back with muster topics create --topic-id, or delete the named directories",
 		See:      "brokers describe BROKER",
 	},

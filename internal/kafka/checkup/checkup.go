@@ -29,7 +29,7 @@ type Report struct {
 	Replaced string `json:"replaced,omitempty"`
 	// Dropped names the producers whose records it has refused unnoticed in the last minutes, with causes and cures.
 	Dropped string `json:"dropped,omitempty"`
-	// Foreign names the logs that it keeps although they may be another cluster's, and their place.
+	// Foreign names the logs that it keeps although the registry does not know them, and their place.
 	Foreign string `json:"foreign,omitempty"`
 	// Failing names the work that it keeps trying without success, with the causes.
 	Failing string `json:"failing,omitempty"`
