@@ -12,7 +12,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/base/retrylog"
-	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/testkit/fault"
 	"github.com/muster-io/muster/offsets/migrate"
@@ -72,14 +71,6 @@ func TestCutoverReportsLastingFailures(t *testing.T) {
 		},
 		"the search for members": func(e *estate, _ *app) {
 			e.wantLastingInRegistry(&e.faults.readsOfClusterID, func() {}, "searching for the members of groups")
-		},
-		"the wait for an upgrade": func(e *estate, _ *app) {
-			// Daemon 3 is down, and has Muster 0.9.
-			enrollment := registry.Put(daemons.Prefix("")+"3", []byte(`{"version":1,"knows_copies":true,"knows_encoded_marks":true,"knows_epoch_marks":true}`), 0)
-			_, err := e.store.Txn(e.ctx, registry.Txn{Then: []registry.Op{enrollment}})
-			e.must(err)
-			e.restartAll()
-			e.wantLastingInRegistry(&e.faults.listsOfDaemons, func() {}, "checking whether all daemons read marks that name a topic")
 		},
 		"a group's report": func(e *estate, a *app) {
 			a.deploy(cutover.ZooKeeper)

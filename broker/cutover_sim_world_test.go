@@ -25,7 +25,6 @@ import (
 	"github.com/muster-io/muster/broker/internal/storage"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/oldzk/fakezk"
 	"github.com/muster-io/muster/internal/testkit/bubble"
@@ -91,7 +90,6 @@ type registryFaults struct {
 	readsOfCopies    fault.Switch
 	writesOfOffsets  fault.Switch // only the conditional writes of the copier
 	writesOfReports  fault.Switch
-	listsOfDaemons   fault.Switch
 	readsOfClusterID fault.Switch
 	revocations      fault.Switch
 }
@@ -352,11 +350,9 @@ func (d *estateDaemon) Txn(ctx context.Context, t registry.Txn) (registry.TxnRes
 		return op.Txn != nil && len(op.Txn.Then) > 0 && registry.Root("").Locate(op.Txn.Then[0].Key).Kind == registry.KindOffset
 	}
 	writesReport := func(op registry.Op) bool { return op.Kind == registry.OpPut && op.Key == cutover.In("").Report("shop") }
-	listsDaemons := func(op registry.Op) bool { return op.Kind == registry.OpGet && op.Key == daemons.Prefix("") }
 	switch {
 	case d.power.Err() != nil,
 		slices.ContainsFunc(t.Then, writesReport) && d.faults.writesOfReports.Fire(),
-		slices.ContainsFunc(t.Then, listsDaemons) && d.faults.listsOfDaemons.Fire(),
 		slices.ContainsFunc(t.Then, readsCopies) && d.faults.readsOfCopies.Fire(),
 		len(t.If) == 0 && slices.ContainsFunc(t.Then, writesOffset) && d.faults.writesOfOffsets.Fire():
 		return registry.TxnResult{}, errInjected

@@ -16,7 +16,6 @@ import (
 	"github.com/muster-io/muster/broker/internal/upstream/mirror"
 	"github.com/muster-io/muster/broker/internal/upstream/produce"
 	"github.com/muster-io/muster/internal/access"
-	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/oldzk"
 )
@@ -65,9 +64,6 @@ func (d *Daemon) assembleHolds() {
 		CopyLast: func(ctx context.Context, group string) error {
 			return cutover.AwaitCopies(ctx, d.store, d.cfg.Root, group)
 		},
-		AllReadTopicMarks: func(ctx context.Context) (bool, error) {
-			return daemons.AllReadTopicMarks(ctx, d.store, d.cfg.Root)
-		},
 	})
 }
 
@@ -112,7 +108,6 @@ func (d *Daemon) startKafka(ctx context.Context) (err error) {
 	}
 	d.work.Go(func() { d.kafka.Run(d.ctx) })
 	d.work.Go(func() { d.windows.Run(d.ctx) })
-	d.holds.ChooseMarks(ctx)
 	d.work.Go(func() { d.holds.Run(d.ctx) })
 	limited, cancel := context.WithTimeout(ctx, startLimit)
 	defer cancel()

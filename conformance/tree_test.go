@@ -214,7 +214,7 @@ func (c *treeCheck) broker(id int, address string) (lease int64) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	c.record("/cluster/daemons/"+strconv.Itoa(id), false, map[string]any{"version": 1.0, "host": host, "port": float64(n), "knows_copies": true, "knows_encoded_marks": true, "knows_epoch_marks": true, "knows_topic_marks": true,
+	c.record("/cluster/daemons/"+strconv.Itoa(id), false, map[string]any{"version": 1.0, "host": host, "port": float64(n), "knows_epoch_marks": true, "knows_topic_marks": true,
 		"confirms_access": true})
 	return c.record("/brokers/ids/"+strconv.Itoa(id), true, map[string]any{"version": 1.0, "host": host, "port": float64(n),
 		"jmx_port": -1.0, "timestamp": millis, "format": 5.0, "muster_version": matches(regexp.MustCompile(`^\S+$`))}).Lease

@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync/atomic"
-	"time"
 
 	"github.com/google/uuid"
 
@@ -34,8 +32,6 @@ type Registry struct {
 	store registry.Store
 	group registry.GroupPaths
 	route *route // of a Manual, or nil
-	// plainUntil is the Unix time until which commits leave the keys of epochs alone; see Commit.
-	plainUntil atomic.Int64
 }
 
 // NewRegistry returns the Registry of a group.
@@ -120,7 +116,7 @@ type Outcome struct {
 // A missing right on one of several topics fails only the commits of that topic. The error is
 // returned, and the outcomes say which other commits are stored.
 func (r *Registry) Commit(ctx context.Context, commits []Commit) (outcomes []Outcome, err error) {
-	outcomes, err = r.commitWithEpochs(ctx, commits)
+	outcomes, err = r.commitTogether(ctx, commits)
 	if !errors.Is(err, registry.ErrPermission) {
 		return outcomes, err
 	}
@@ -140,41 +136,13 @@ func (r *Registry) Commit(ctx context.Context, commits []Commit) (outcomes []Out
 		for _, i := range byTopic[topic] {
 			part = append(part, commits[i])
 		}
-		ofTopic, err := r.commitWithEpochs(ctx, part)
+		ofTopic, err := r.commitTogether(ctx, part)
 		for k, i := range byTopic[topic] {
 			outcomes[i] = decided(ofTopic, k, err)
 		}
 		failure = cmp.Or(failure, err)
 	}
 	return outcomes, failure
-}
-
-// plainPause is how long commits leave their epochs out after a refusal, so that not each of them is refused first.
-const plainPause = time.Minute
-
-// commitWithEpochs is commitTogether, but stores the offsets alone if their epochs are refused. A daemon
-// of Muster 0.9 lets no profile write the key of an epoch, and refuses the whole transaction.
-func (r *Registry) commitWithEpochs(ctx context.Context, commits []Commit) (outcomes []Outcome, err error) {
-	hasEpochs := slices.ContainsFunc(commits, func(c Commit) bool { return c.TopicID != uuid.Nil })
-	if !hasEpochs {
-		return r.commitTogether(ctx, commits)
-	}
-	tries := time.Now().Unix() >= r.plainUntil.Load()
-	if tries {
-		outcomes, err = r.commitTogether(ctx, commits)
-		if !errors.Is(err, registry.ErrPermission) {
-			return outcomes, err
-		}
-	}
-	plain := slices.Clone(commits[len(outcomes):])
-	for i := range plain {
-		plain[i].TopicID = uuid.Nil
-	}
-	rest, err := r.commitTogether(ctx, plain)
-	if tries && err == nil {
-		r.plainUntil.Store(time.Now().Add(plainPause).Unix())
-	}
-	return append(outcomes, rest...), err
 }
 
 // commitTogether uses as few transactions as it can, and stops at the first that fails.

@@ -1,8 +1,6 @@
 package offsets_test
 
 import (
-	"context"
-	"strings"
 	"testing"
 
 	"github.com/google/uuid"
@@ -48,41 +46,6 @@ func TestCommitWithoutAnEpochDropsTheStoredOne(t *testing.T) {
 	commitOne(t, o, offsets.Commit{Partition: p, Offset: 70, TopicID: ordersID})
 	if kv, _, err := registry.GetKey(t.Context(), st, group.Epoch(p)); kv != nil || err != nil {
 		t.Errorf("the epoch's key is %v, %v", kv, err)
-	}
-}
-
-// refusingEpochs refuses each write of an epoch's key, as a daemon of Muster 0.9 does for a profile.
-type refusingEpochs struct {
-	registry.Store
-	refusals int
-}
-
-func (s *refusingEpochs) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
-	for _, outer := range t.Then {
-		if outer.Txn == nil {
-			continue
-		}
-		for _, op := range outer.Txn.Then {
-			if strings.HasPrefix(op.Key, group.Epochs()) {
-				s.refusals++
-				return registry.TxnResult{}, registry.ErrPermission
-			}
-		}
-	}
-	return s.Store.Txn(ctx, t)
-}
-
-func TestOffsetIsStoredIfItsEpochIsRefused(t *testing.T) {
-	st := &refusingEpochs{Store: memory.New()}
-	o := offsets.NewRegistry(st, group)
-	for offset := range int64(3) {
-		out := commitOne(t, o, offsets.Commit{Partition: partition(0), Offset: offset, Epoch: offsets.EpochOf(3), TopicID: ordersID})
-		if !out.Stored || value(t, o, 0) != offset {
-			t.Fatalf("offset %d: %+v", offset, out)
-		}
-	}
-	if st.refusals != 1 {
-		t.Errorf("%d commits were refused, want only the first", st.refusals)
 	}
 }
 

@@ -30,8 +30,7 @@ type BrokerRecord struct {
 	Port      int32  `json:"port"`
 	JMXPort   int32  `json:"jmx_port"`
 	Timestamp string `json:"timestamp"`
-	// Format is the newest format of stored data that the daemon knows; 0 stands for 1. Daemons of Muster 0.9 need
-	// it: they refuse transactions, share groups and drains beside a daemon with less than 5.
+	// Format is the newest format of stored data that the daemon knows; 0 stands for 1.
 	Format int32 `json:"format,omitempty"`
 	// KafkaTopics is the daemon's --kafka-topics.
 	KafkaTopics string `json:"kafka_topics,omitempty"`

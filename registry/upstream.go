@@ -49,9 +49,8 @@ func KafkaClusterID(ctx context.Context, st Store, root Root) (string, error) {
 	return rec.ClusterID, err
 }
 
-// KafkaGuard is the value of [Root.Restoring] in a cluster with a [KafkaRecord], while no restore
-// runs. Daemons from before --kafka would join such a cluster and store records on their disks.
-// That key is the only one that stops their start. Backups omit it.
+// KafkaGuard is the value that Muster 0.10 and earlier leave at [Root.Restoring] in a cluster with
+// a [KafkaRecord]. It marks no restore, and backups omit it.
 const KafkaGuard = "too old for a cluster with --kafka"
 
 // MarksRestore reports whether kv is the marker of an unfinished restore.

@@ -16,7 +16,7 @@ import (
 )
 
 // BenchmarkCommitWithEpochs lets a consumer's commits to the registry take turns with commits of the offsets
-// alone, which are those of Muster 0.9. The processor time is that of the daemon and its client together.
+// alone. The processor time is that of the daemon and its client together.
 //
 //	go test -tags=integration ./broker/tests -run '^$' -bench CommitWithEpochs -benchtime 20x
 func BenchmarkCommitWithEpochs(b *testing.B) {

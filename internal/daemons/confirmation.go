@@ -53,7 +53,6 @@ func (c Confirmation) covers(s accessState) bool {
 type Laggards struct {
 	Registered []int32 // have a session with etcd
 	Away       []int32 // have none, but are not known to have stopped
-	Old        []int32 // have a release that confirms nothing
 }
 
 // An AccessWait waits until the daemons have applied the users and ACLs. It needs only etcd.
@@ -112,7 +111,7 @@ func (w AccessWait) Await(ctx context.Context, deadline time.Time) (Laggards, er
 // An absentee is a daemon without a session.
 type absentee struct{ address, hostname string }
 
-// look returns the Laggards that are registered or old, and the absentees that have not confirmed.
+// look returns the Laggards that are registered, and the absentees that have not confirmed.
 func (w AccessWait) look(ctx context.Context, wanted accessState) (lag Laggards, away map[int32]absentee, _ error) {
 	var reads []registry.Op
 	for _, prefix := range []string{w.Root.Brokers(), Prefix(w.Root), confirmationsPrefix(w.Root)} {
@@ -123,21 +122,18 @@ func (w AccessWait) look(ctx context.Context, wanted accessState) (lag Laggards,
 		return lag, nil, fmt.Errorf("read the daemons' confirmations: %w", err)
 	}
 	stored := map[string]registry.KV{}
-	for _, kv := range slices.Concat(res.Items[1].KVs, res.Items[2].KVs) {
+	for _, kv := range res.Items[2].KVs {
 		stored[kv.Key] = kv
 	}
 	away = map[int32]absentee{}
 	expected := Parse(w.Root, slices.Concat(res.Items[0].KVs, res.Items[1].KVs), nil).Expected
 	for _, id := range slices.Sorted(maps.Keys(expected)) {
 		d := expected[id]
-		_, enrolled := stored[key(w.Root, id)] // a daemon that was forgotten may have come back
 		kv, serves := stored[ConfirmationKey(w.Root, id)]
 		var c Confirmation
 		// A restore into an etcd with lower revisions brings back confirmations that seem to be ahead of everything.
 		valid := json.Unmarshal(kv.Value, &c) == nil && c.Version == 1 && c.Revision < kv.ModRevision
 		switch {
-		case !d.ConfirmsAccess && (enrolled || !serves):
-			lag.Old = append(lag.Old, id)
 		case !serves, valid && c.covers(wanted):
 		case d.Down:
 			away[id] = absentee{net.JoinHostPort(d.Host, strconv.Itoa(int(d.Port))), c.Hostname}

@@ -19,8 +19,8 @@ func TestWhoLagsBehindARevocation(t *testing.T) {
 	refusal := func(ip string) error {
 		return &net.OpError{Op: "dial", Addr: &net.TCPAddr{IP: net.ParseIP(ip)}, Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)}
 	}
-	const current, old = `{"version":1,"confirms_access":true}`, `{"version":1}`
-	const none, registered, away, isOld = "{[] [] []}", "{[1] [] []}", "{[] [1] []}", "{[] [] [1]}"
+	const current = `{"version":1,"confirms_access":true}`
+	const none, registered, away = "{[] []}", "{[1] []}", "{[] [1]}"
 	for name, c := range map[string]struct {
 		enrollment string
 		session    bool
@@ -41,8 +41,6 @@ func TestWhoLagsBehindARevocation(t *testing.T) {
 		"refuses on this loopback":     {enrollment: current, hostname: here, dial: refusal("127.0.0.1"), want: none},
 		"loopback of another machine":  {enrollment: current, hostname: "not-" + here, dial: refusal("127.0.0.1"), want: away},
 		"refuses, but has its session": {enrollment: current, session: true, dial: refusal("192.0.2.1"), want: registered},
-		"earlier release":              {enrollment: old, session: true, applied: -1, want: isOld},
-		"downgraded after a crash":     {enrollment: old, session: true, want: isOld},
 		"forgotten":                    {dial: os.ErrDeadlineExceeded, want: none},
 		"forgotten, and back":          {session: true, want: registered},
 	} {

@@ -34,15 +34,11 @@ type Enrollment struct {
 	Port    int32  `json:"port"`
 	// ListenerHosts are the hosts other than Host that its listeners advertise, sorted.
 	ListenerHosts []string `json:"listener_hosts,omitempty"`
-	// Daemons of Muster 0.9 need these three. Without them they copy no offsets to Kafka, write plain marks,
-	// and put no epochs into marks. No release before 0.9 has the last one.
-	KnowsCopies       bool `json:"knows_copies,omitempty"`
-	KnowsEncodedMarks bool `json:"knows_encoded_marks,omitempty"`
-	KnowsEpochMarks   bool `json:"knows_epoch_marks,omitempty"`
-	// KnowsTopicMarks means that the daemon can read the marks of private.EpochMark that name a topic.
+	// Each daemon sets these three, because Muster 0.10 takes a daemon without them for one of an earlier release.
+	// No release before 0.10 sets KnowsTopicMarks.
+	KnowsEpochMarks bool `json:"knows_epoch_marks,omitempty"`
 	KnowsTopicMarks bool `json:"knows_topic_marks,omitempty"`
-	// ConfirmsAccess means that the daemon has a Confirmation while it serves by the users and ACLs.
-	ConfirmsAccess bool `json:"confirms_access,omitempty"`
+	ConfirmsAccess  bool `json:"confirms_access,omitempty"`
 	// ExternalEtcd means that the daemon embeds no etcd; see registry.MayEmbedEtcd.
 	ExternalEtcd bool `json:"external_etcd,omitempty"`
 }
@@ -50,16 +46,14 @@ type Enrollment struct {
 // Enroll records that the daemon belongs to the cluster.
 func Enroll(ctx context.Context, st registry.Store, root registry.Root, id int32, host string, port int32, listeners *registry.Listeners, externalEtcd bool) error {
 	value, err := registry.Encode(Enrollment{
-		Version:           1,
-		Host:              host,
-		Port:              port,
-		ListenerHosts:     otherHosts(listeners, host),
-		KnowsCopies:       true,
-		KnowsEncodedMarks: true,
-		KnowsEpochMarks:   true,
-		KnowsTopicMarks:   true,
-		ConfirmsAccess:    true,
-		ExternalEtcd:      externalEtcd,
+		Version:         1,
+		Host:            host,
+		Port:            port,
+		ListenerHosts:   otherHosts(listeners, host),
+		KnowsEpochMarks: true,
+		KnowsTopicMarks: true,
+		ConfirmsAccess:  true,
+		ExternalEtcd:    externalEtcd,
 	})
 	if err == nil {
 		_, err = st.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Put(key(root, id), value, 0)}})
@@ -145,24 +139,6 @@ func Read(ctx context.Context, st registry.Store, root registry.Root) (*Map, err
 		all, revision = append(all, kvs...), cmp.Or(revision, at)
 	}
 	return Parse(root, all, nil), nil
-}
-
-// AllReadTopicMarks reports whether each daemon KnowsTopicMarks. It includes those that are down,
-// because they may start again with their release.
-func AllReadTopicMarks(ctx context.Context, st registry.Store, root registry.Root) (bool, error) {
-	res, err := st.Txn(ctx, registry.Txn{Then: []registry.Op{
-		{Kind: registry.OpGet, Key: root.Brokers(), Prefix: true},
-		{Kind: registry.OpGet, Key: Prefix(root), Prefix: true},
-	}})
-	if err != nil {
-		return false, fmt.Errorf("list the daemons: %w", err)
-	}
-	for _, d := range Parse(root, slices.Concat(res.Items[0].KVs, res.Items[1].KVs), nil).Expected {
-		if !d.KnowsTopicMarks {
-			return false, nil
-		}
-	}
-	return true, nil
 }
 
 // Parse returns the Map of the keys, and skips those that it cannot read. It reuses the

@@ -105,7 +105,7 @@ func (f Facts) rewindRefusals(force Force) []Refusal {
 }
 
 // findUncopied returns the partitions whose owners may write to etcd themselves, and ignore phase dual.
-// offsets.Manual of earlier releases does, and so does offsets.Registry.
+// A program that uses offsets.Registry does.
 func (f Facts) findUncopied() (list []registry.Partition) {
 	silent := f.silent() // sorted, as the members are
 	if f.Phase() != registry.StorageDual || f.TopicErr != nil || len(silent) == 0 {

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/muster-io/muster/internal/group/groupkind"
-	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -114,7 +113,7 @@ func (m *Migrator) dropStaleKeys(ctx context.Context, f Facts, r *Result) error 
 		for _, row := range part {
 			t.Then = append(t.Then, registry.Delete(paths.Offset(row.Partition)), registry.Delete(paths.Epoch(row.Partition)))
 		}
-		if res, err := keys.WriteWithEpochs(ctx, m.Store, m.Root, t); err != nil || !res.Succeeded {
+		if res, err := m.Store.Txn(ctx, t); err != nil || !res.Succeeded {
 			return err
 		}
 		for _, row := range part {

@@ -11,7 +11,6 @@ import (
 
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/safetext"
-	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -329,7 +328,7 @@ func (m *Migrator) carryToRegistry(ctx context.Context, f Facts, writes []Write)
 				Then: []registry.Op{registry.Put(key, registry.FormatOffset(w.Offset), 0), paths.SetEpoch(w.Partition, w.Offset, w.Epoch.Number(), w.topicID)},
 			}))
 		}
-		res, err := keys.WriteWithEpochs(ctx, m.Store, m.Root, t)
+		res, err := m.Store.Txn(ctx, t)
 		if err != nil {
 			return nil, err
 		}

@@ -284,7 +284,7 @@ func (s Stores) deleteIfUnused(ctx context.Context, g *groupOffsets, list []stri
 	for _, key := range list {
 		txn.Then = append(txn.Then, registry.Delete(key))
 	}
-	if res, err := keys.WriteWithEpochs(ctx, s.Registry, s.Root, txn); err != nil || res.Succeeded {
+	if res, err := s.Registry.Txn(ctx, txn); err != nil || res.Succeeded {
 		return err
 	}
 	if len(g.members) > 0 || g.classic {

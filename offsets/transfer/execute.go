@@ -295,7 +295,7 @@ func (e *execution) attempt(ctx context.Context, rows []*PlanRow) (again []*Plan
 			}
 			txn.Then = append(txn.Then, registry.Nested(t))
 		}
-		res, err := keys.WriteWithEpochs(ctx, e.Registry, e.Root, txn)
+		res, err := e.Registry.Txn(ctx, txn)
 		if err != nil {
 			e.doubtful = part
 			return nil, fmt.Errorf("reset offsets of group %s: %w", e.plan.Group, err)
@@ -412,7 +412,7 @@ func (e *execution) commit(ctx context.Context) {
 // restoreKey writes a key again that the coordinator has replaced with the topic's offset.
 func (e *execution) restoreKey(ctx context.Context, r *PlanRow) error {
 	paths := e.plan.paths
-	res, err := keys.WriteWithEpochs(ctx, e.Registry, e.Root, registry.Txn{
+	res, err := e.Registry.Txn(ctx, registry.Txn{
 		If: append(slices.Clip(e.plan.permitted), registry.Absent(paths.Owner(r.place))),
 		Then: []registry.Op{
 			registry.Put(paths.Offset(r.place), registry.FormatOffset(*r.Registry.After), 0),
@@ -562,7 +562,7 @@ func (e *execution) writeUnusedKeys(ctx context.Context, rows []*PlanRow) {
 		txn.Then = append(txn.Then, registry.Nested(registry.Txn{
 			If: []registry.Cond{registry.ModifiedAt(key, r.seen)}, Then: []registry.Op{op, registry.Delete(e.plan.paths.Epoch(r.place))}}))
 	}
-	res, err := keys.WriteWithEpochs(ctx, e.Registry, e.Root, txn)
+	res, err := e.Registry.Txn(ctx, txn)
 	for i, r := range rows {
 		switch {
 		case err != nil:

@@ -124,7 +124,7 @@ func (t registryTarget) write(ctx context.Context, group string, list []entry) e
 		txn.If = append(txn.If, registry.ModifiedAt(key, e.before.revision))
 		txn.Then = append(txn.Then, registry.Put(key, registry.FormatOffset(e.offset), 0), paths.SetEpoch(e.home, e.offset, e.epoch, e.topicID))
 	}
-	res, err := keys.WriteWithEpochs(ctx, t.Registry, t.Root, txn)
+	res, err := t.Registry.Txn(ctx, txn)
 	if err != nil {
 		return fmt.Errorf("write offsets of group %s: %w", group, err)
 	}

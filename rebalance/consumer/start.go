@@ -327,7 +327,7 @@ func (d *driver) startFresh(list []*delivery, reads *startReads) (again []*deliv
 
 // commitsStart reports whether the consumer commits the start of a partition that has no offset.
 func (c *Config) commitsStart() bool {
-	nextStartsHere := c.Reset == Smallest // a member of Muster 0.9 takes an empty Reset for Largest
+	nextStartsHere := c.Reset != Largest
 	return !c.ManualCommit || !(nextStartsHere || c.NoStartCommit)
 }
 

@@ -7,7 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// An external etcd, and that of an earlier release, answers a renewal without a quorum. The client then
+// An external etcd answers a renewal without a quorum. The client then
 // makes the read that confirms the answer. ConfirmsRenewal has the reasons.
 
 // A quorumRead makes its request once, when it is first called.

@@ -50,8 +50,8 @@
 //
 //   - A consumer whose session has expired reads on until it learns that, as it does within one
 //     ZooKeeper. Its records come twice.
-//   - Muster's consumers of earlier releases do not wait, and neither do those whose etcd user may not
-//     read /cluster/ while no daemon with --zookeeper-from is registered. They claim in etcd itself. The first claim
+//   - Muster's consumers do not wait if their etcd user may not read /cluster/, and no daemon with
+//     --zookeeper-from is registered. They claim in etcd itself. The first claim
 //     forces a take, which sends them back to the old ZooKeeper's offsets. What they have read until then comes twice.
 //   - The blocker follows the subscriptions of both sides, but nobody waits for it: a consumer in the old
 //     ZooKeeper does not ask, and the members here must not depend on that ZooKeeper. For that moment such

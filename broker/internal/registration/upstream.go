@@ -73,7 +73,7 @@ func (r *Registration) JoinWithKafka(ctx context.Context, reached, topics string
 			return "", r.wrongKafka(bound)
 		case bound != "":
 			r.kafka = bound
-			return bound, r.writeGuard(ctx)
+			return bound, nil
 		case reached == "":
 			return "", ErrKafkaUnknown
 		}
@@ -125,26 +125,12 @@ func (r *Registration) bind(ctx context.Context) (others []int32, err error) {
 	}
 	_, err = st.Txn(ctx, registry.Txn{
 		If:   []registry.Cond{registry.Absent(root.Kafka()), registry.UnmodifiedSince(root.Key("/brokers/"), revision)},
-		Then: []registry.Op{registry.Put(root.Kafka(), value, 0), registry.Nested(r.guard())},
+		Then: []registry.Op{registry.Put(root.Kafka(), value, 0)},
 	})
 	if err != nil {
 		return nil, fmt.Errorf("write %s: %w", root.Kafka(), err)
 	}
 	return nil, nil
-}
-
-// guard returns the transaction that writes registry.KafkaGuard.
-func (r *Registration) guard() registry.Txn {
-	key := r.opts.Root.Restoring()
-	return registry.Txn{If: []registry.Cond{registry.Absent(key)}, Then: []registry.Op{registry.Put(key, []byte(registry.KafkaGuard), 0)}}
-}
-
-// writeGuard writes registry.KafkaGuard if it is missing, as it is after a restore.
-func (r *Registration) writeGuard(ctx context.Context) error {
-	if _, err := r.opts.Store.Txn(ctx, r.guard()); err != nil {
-		return fmt.Errorf("write %s: %w", r.opts.Root.Restoring(), err)
-	}
-	return nil
 }
 
 // removeGuard deletes registry.KafkaGuard if it exists and the conditions hold.

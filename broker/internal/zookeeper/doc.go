@@ -23,7 +23,7 @@
 //     broker with the lowest id, as Metadata does. The second is always 1.
 //   - /zookeeper, /coordination: Reserved. Their keys are hidden. The port does not watch the
 //     commits to a topic in etcd.
-//   - /restoring: Reserved for the marker of a running restore, or of a cluster with --kafka.
+//   - /restoring: Reserved for the marker of a running restore.
 //   - any other path below the root: A node is the etcd key of the same name. Each daemon holds all of them
 //     in memory. At the root "/", the keys of other programs are no nodes, and no node can be created
 //     at, above or directly below one (error -102); see foreign.go.

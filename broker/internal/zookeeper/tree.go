@@ -100,7 +100,7 @@ func newTree(root registry.Root, self int32, kvs []registry.KV, revision, nowMs 
 func (t *tree) apply(e registry.Event, nowMs int64) []event {
 	t.events = t.events[:0]
 	if e.Key == t.root.Restoring() && !t.root.MarksRestore(e.KV) {
-		e.Deleted = true // the key only keeps old daemons out of a cluster with --kafka
+		e.Deleted = true // registry.KafkaGuard is no node
 	}
 	if strings.HasPrefix(e.Key, t.cutover.Prefix()) {
 		t.applyCutover(e, nowMs)

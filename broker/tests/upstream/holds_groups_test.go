@@ -137,11 +137,11 @@ func holdsClassicMembers(r *holdsRig) {
 func holdsClassicClientWaits(r *holdsRig) {
 	here := r.joinHere()
 	r.want("commit", r.commit(2, here, "t", 5), int16(0))
-	earlier := r.joinRequest("")
-	earlier.InstanceID, earlier.Protocols[0].Name = new("muster-other"), "muster-other"
-	refused, err := earlier.RequestWith(r.Context(), r.direct)
+	odd := r.joinRequest("")
+	odd.InstanceID, odd.Protocols[0].Name = new("odd"), "odd"
+	refused, err := odd.RequestWith(r.Context(), r.direct)
 	r.must(err)
-	r.want("the holder of an earlier release", refused.ErrorCode, kerr.InconsistentGroupProtocol.Code)
+	r.want("a client with an assignor of its own", refused.ErrorCode, kerr.InconsistentGroupProtocol.Code)
 
 	m, err := r.joinKafka()
 	r.must(err)

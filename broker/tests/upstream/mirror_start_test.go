@@ -51,12 +51,12 @@ func TestMirrorRefusesDaemonsOfAnotherKind(t *testing.T) {
 		t.Errorf("after the refusals: %+v", r.record("orders"))
 	}
 	root := registry.Root("")
-	if kv, _, _ := registry.GetKey(t.Context(), r.store, root.Restoring()); kv == nil {
-		t.Error("nothing keeps daemons of the releases out")
-	}
+	// Muster 0.10 has left this key in such a cluster.
+	_, err := r.store.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Put(root.Restoring(), []byte(registry.KafkaGuard), 0)}})
+	r.must(err)
 
 	var backup bytes.Buffer
-	_, err := registry.Backup(t.Context(), r.store, root, &backup)
+	_, err = registry.Backup(t.Context(), r.store, root, &backup)
 	r.must(err)
 	if _, err := restoretest.Unguarded(t.Context(), r.store, root, bytes.NewReader(backup.Bytes())); err == nil || strings.Contains(err.Error(), "another backup") {
 		t.Errorf("restore over the cluster: %v", err)

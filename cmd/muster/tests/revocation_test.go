@@ -107,7 +107,7 @@ func TestRevocationPassesOverDaemonsThatDoNotRun(t *testing.T) {
 	r := newAccessRoot(t)
 	stopped, unheard := r.startRelayed(1), r.startRelayed(2)
 	r.put("/cluster/daemons/3", `{"version":1,"host":"127.0.0.1","port":1}`)
-	r.expect(0, "users create ex", "daemon 3 has an earlier release")
+	r.expect(0, "users create ex", "!daemon 3")
 	unheard.cutOff(t)
 	r.endSession(2)
 	for _, d := range []*relayedDaemon{stopped, unheard} {
@@ -115,7 +115,7 @@ func TestRevocationPassesOverDaemonsThatDoNotRun(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	r.expect(0, "users delete ex", "daemon 3 has an earlier release", "!daemon 1", "!daemon 2")
+	r.expect(0, "users delete ex", "!daemon 1", "!daemon 2", "!daemon 3")
 }
 
 func TestDeletedUserLeavesOnlyItsDenies(t *testing.T) {

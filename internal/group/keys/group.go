@@ -3,7 +3,7 @@
 // the ZooKeeper port keeps its sessions and nodes. The caller decides what an unreadable key means.
 //
 // Only a Committer, OpenViewWithSessions, the Read functions, ListForeign, DeleteForeign,
-// ClearLostLogs, ClearLostLogsAt, DeleteLostLogs and WriteWithEpochs do I/O.
+// ClearLostLogs, ClearLostLogsAt and DeleteLostLogs do I/O.
 package keys
 
 import (

@@ -17,12 +17,9 @@ func (d *describer) markFailing(g *keys.Group, members []Member) {
 	if len(g.Failing) == 0 {
 		return
 	}
-	rows, owned := map[registry.TopicPartition]*Row{}, map[string][]*Row{}
+	rows := map[registry.TopicPartition]*Row{}
 	for p, r := range d.rows {
 		rows[onBroker(p)] = r
-		if r.Member != nil {
-			owned[*r.Member] = append(owned[*r.Member], r)
-		}
 	}
 	counts := map[string]int{}
 	for _, k := range g.Failing {
@@ -41,14 +38,6 @@ func (d *describer) markFailing(g *keys.Group, members []Member) {
 				rows[p].Failure = safetext.Abridge(rec.Failure, maxFailingText)
 			}
 		}
-		// Older members name only ten partitions. The others are known if no further one is left.
-		unnamed := slices.DeleteFunc(owned[id], func(r *Row) bool { return r.Failing })
-		if len(unnamed) == rec.More {
-			for _, r := range unnamed {
-				r.Failing = true
-			}
-		}
-		delete(owned, id)
 	}
 	for i := range members {
 		members[i].Failing = counts[members[i].ID]

@@ -45,7 +45,6 @@ func TestEveryFailingPartitionIsMarked(t *testing.T) {
 		count        int
 	}{
 		{"all are named", `["t/3","t/0"]`, true, "0 3:broken", 2},
-		{"those not named are all that it owns", `["t/1"],"more":2`, true, "0 1:broken 3", 3},
 		{"those not named are unknown", `["t/1"],"more":1`, true, "1:broken", 2},
 		{"the names are nonsense", `["t","t/x","u/0","t/9"]`, true, "", 4},
 		{"the record has outlived its member", `["t/1"]`, false, "", 0},

@@ -15,8 +15,8 @@ const HolderPrefix = "muster-"
 // Muster marks the offsets that it stores in Kafka by their metadata. A mark repeats its offset,
 // because a client may echo the metadata with its next commit.
 //
-// A mark has two forms. CopyMark and LastingMark return the plain one, which is the only one that
-// earlier releases know. EncodeMark returns the one that other clients can bear.
+// A mark has two forms. CopyMark and LastingMark return the plain one, which Muster 0.5 has left
+// in Kafka. EncodeMark returns the one that other clients can bear.
 
 const copyPrefix = "muster-copy:"
 
@@ -65,12 +65,12 @@ func LastingMark(offset int64) string { return "muster:" + strconv.FormatInt(off
 // offset has no field for the epoch.
 //
 // An epoch means something only in the log in which it was committed, but a mirror copies metadata to
-// other logs. So the mark names the topic's id. Without an id it has the form that release 0.9 knows.
+// other logs. So the mark names the topic's id. It names none if the id is zero, and none of Muster 0.9 does.
 func EpochMark(offset int64, epoch int32, topicID uuid.UUID) string {
 	return AddEpoch(LastingMark(offset), epoch, topicID)
 }
 
-// AddEpoch adds an epoch to a plain mark, as EpochMark does. Release 0.9 knows no CopyMark with an epoch.
+// AddEpoch adds an epoch to a plain mark, as EpochMark does.
 func AddEpoch(plain string, epoch int32, topicID uuid.UUID) string {
 	mark := plain + "@" + strconv.Itoa(int(epoch))
 	if topicID == uuid.Nil {

@@ -7,8 +7,6 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-
-	"github.com/muster-io/muster/internal/kafka/private"
 )
 
 // A client of the classic protocol can wait in the group, because the holder shares an assignor with
@@ -37,7 +35,6 @@ func (m *machine) offer(assignor string) {
 	case assignor == "", len(m.assignors) >= maxAssignors:
 	case slices.Contains(standardAssignors(), assignor), slices.Contains(m.assignors, assignor):
 	case assignor == "stream": // Kafka Streams cannot read an assignment that another program has written
-	case strings.HasPrefix(assignor, private.HolderPrefix): // holders of earlier releases rely on a refusal
 	default:
 		m.assignors = append(m.assignors, strings.Clone(assignor))
 		if m.member != "" {

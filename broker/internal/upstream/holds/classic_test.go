@@ -79,7 +79,7 @@ func TestAssignorsAreOfferedAgainToANewCoordinator(t *testing.T) {
 	w, d := calmWorld(t)
 	w.registered = true
 	w.ask(Acquire, Member, t0)
-	for _, name := range []string{"custom", "custom", "range", "stream", "muster-other", ""} {
+	for _, name := range []string{"custom", "custom", "range", "stream", ""} {
 		d.offer(name)
 	}
 	want := append(standardAssignors(), "custom")

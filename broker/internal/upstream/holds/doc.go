@@ -56,7 +56,7 @@
 //     protocol it needs the assignor range, roundrobin, sticky or cooperative-sticky, or the one of
 //     the members here. Others, and Kafka Streams, fail with INCONSISTENT_GROUP_PROTOCOL.
 //   - Another cluster of Muster joins at the same time. Kafka makes the first one the leader, and the
-//     other leaves. A holder of an earlier release shares no assignor, so Kafka refuses the second.
+//     other leaves.
 //   - A member starts at Muster while Kafka's clients have the group. It waits for its offsets
 //     until they have left.
 //   - Another daemon becomes the coordinator. It takes the holder's place, and Kafka refuses the

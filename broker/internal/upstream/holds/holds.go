@@ -44,8 +44,6 @@ type Options struct {
 	Subscribed func(ctx context.Context, group string) ([]string, error)
 	// CopyLast returns nil when Kafka has copies of all that a group has committed to the registry before the call.
 	CopyLast func(ctx context.Context, group string) error
-	// AllReadTopicMarks is daemons.AllReadTopicMarks.
-	AllReadTopicMarks func(context.Context) (bool, error)
 
 	Timeout time.Duration // of a request
 	Metrics prometheus.Registerer
@@ -60,8 +58,6 @@ type Holds struct {
 	joins   chan struct{} // has a token for each join under way
 	rejoins chan struct{} // likewise; they may wait long, and must not delay the joins
 	session atomic.Int64  // the session timeout that Kafka has last accepted, or zero
-
-	marksTopics atomic.Bool // all daemons are known to read private.EpochMark with a topic's id
 
 	ctx     context.Context // of the actions
 	cancel  context.CancelFunc
@@ -124,7 +120,6 @@ func (h *Holds) count(is func(*group) bool) (n int) {
 // Run drives the groups until ctx ends. It releases none, so that the next coordinator can take
 // them over. If there is none, Kafka ends their sessions.
 func (h *Holds) Run(ctx context.Context) {
-	h.actions.Go(func() { h.awaitUpgrade(ctx) })
 	tick := time.NewTicker(tickInterval)
 	defer tick.Stop()
 	for ctx.Err() == nil {

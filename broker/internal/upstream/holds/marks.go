@@ -1,42 +1,16 @@
 package holds
 
 import (
-	"context"
 	"slices"
-	"time"
 
 	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/internal/upstream"
-	"github.com/muster-io/muster/internal/base/pause"
-	"github.com/muster-io/muster/internal/base/retrylog"
 	"github.com/muster-io/muster/internal/kafka/private"
 )
 
-// A daemon reads both forms of a mark, and writes the encoded one; see package private. It puts the ids of topics
-// into marks only once no daemon of Muster 0.9 is left, which would take such an offset for one that expires.
-
-// upgradePause is how often a daemon looks whether the others have been upgraded.
-const upgradePause = time.Second
-
-// ChooseMarks looks whether this daemon's marks may name topics. Call it after the daemon has enrolled, and before
-// it serves clients. If the answer is no, Run keeps looking.
-func (h *Holds) ChooseMarks(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, h.opts.Timeout)
-	defer cancel()
-	allRead, err := h.opts.AllReadTopicMarks(ctx)
-	h.opts.Kafka.NoteAttempt(retrylog.Work("checking whether all daemons read marks that name a topic"), err)
-	if err == nil && allRead {
-		h.marksTopics.Store(true)
-	}
-}
-
-func (h *Holds) awaitUpgrade(ctx context.Context) {
-	for !h.marksTopics.Load() && pause.Sleep(ctx, upgradePause) {
-		h.ChooseMarks(ctx)
-	}
-}
+// A daemon reads both forms of a mark, and writes the encoded one; see package private.
 
 // CopyMark returns the metadata of a copy of an offset.
 func (h *Holds) CopyMark(offset int64) string {
@@ -48,7 +22,7 @@ func (h *Holds) withMarks(req kmsg.OffsetCommitRequest, routes *upstream.Routes)
 	req.Topics = slices.Clone(req.Topics)
 	for i := range req.Topics {
 		var topicID uuid.UUID
-		if t := routes.Topics[req.Topics[i].Topic]; t != nil && h.marksTopics.Load() {
+		if t := routes.Topics[req.Topics[i].Topic]; t != nil {
 			topicID = t.ID
 		}
 		partitions := slices.Clone(req.Topics[i].Partitions)
@@ -60,7 +34,7 @@ func (h *Holds) withMarks(req kmsg.OffsetCommitRequest, routes *upstream.Routes)
 	return &req
 }
 
-// markOf returns the metadata that Kafka gets for a lasting commit. topicID is zero unless marks may name it.
+// markOf returns the metadata that Kafka gets for a lasting commit. topicID is zero if the topic's id is unknown.
 func (h *Holds) markOf(p kmsg.OffsetCommitRequestTopicPartition, topicID uuid.UUID) string {
 	// An import from Kafka brings a mark along as metadata, and the epoch in it may be another log's.
 	plain, _, imported := private.CutEpoch(*p.Metadata)
@@ -97,7 +71,7 @@ func (h *Holds) readMark(o Offset, routes *upstream.Routes) Offset {
 	lastingMark := plain == private.LastingMark(o.Offset)
 	o.Copy = h.isCopy(o)
 	o.Lasting = lastingMark || private.IsCopy(plain, o.Offset)
-	// The mark of another cluster's copy stays as it is, because that cluster may have an earlier release.
+	// The mark of another cluster's copy stays as it is, because only that cluster writes its copies.
 	o.PlainMark = (o.Copy || lastingMark) && private.DecodeMark(o.Metadata) == o.Metadata
 	if lastingMark {
 		o.Metadata = ""

@@ -1,12 +1,9 @@
 package holds
 
 import (
-	"context"
-	"log/slog"
 	"testing"
 
 	"github.com/google/uuid"
-	"github.com/prometheus/client_golang/prometheus"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/internal/upstream"
@@ -14,13 +11,8 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-func TestMarkNamesTheTopicOnceAllDaemonsReadThat(t *testing.T) {
-	log, allRead := slog.New(slog.DiscardHandler), false
-	h := &Holds{opts: Options{
-		Kafka:             upstream.New(upstream.Options{Metrics: prometheus.NewRegistry(), Logger: log}),
-		AllReadTopicMarks: func(context.Context) (bool, error) { return allRead, nil },
-		Logger:            log,
-	}}
+func TestMarkNamesTheTopic(t *testing.T) {
+	h := new(Holds)
 	id := uuid.UUID{1}
 	routes := routesOf(id, 5)
 	// Kafka stores no epoch for a lasting commit.
@@ -34,15 +26,13 @@ func TestMarkNamesTheTopicOnceAllDaemonsReadThat(t *testing.T) {
 			t.Errorf("epoch %d with %q is stored as %q, and read as %+v", epoch, metadata, private.DecodeMark(stored), o)
 		}
 	}
-	h.ChooseMarks(t.Context())
-	want("", 0, "muster:50@0", 0)
 	want("", -1, "muster:50", -1)
 	want(private.EncodeMark(private.EpochMark(50, 9, uuid.Nil)), -1, "muster:50", -1) // an import from another Kafka
-
-	allRead = true
-	h.ChooseMarks(t.Context())
 	want("", 3, private.EpochMark(50, 3, id), 3)
 	want(private.EncodeMark(private.EpochMark(50, 9, uuid.UUID{2})), -1, "muster:50", -1)
+
+	routes = routesOf(uuid.Nil, 5) // a Kafka without ids of topics
+	want("", 0, "muster:50@0", 0)
 }
 
 func routesOf(id uuid.UUID, leaderEpoch int32) *upstream.Routes {

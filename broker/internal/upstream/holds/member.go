@@ -177,7 +177,7 @@ func (h *Holds) join(ctx context.Context, g *group, a action) result {
 		ProtocolType:           protocolType,
 	}
 	metadata := subscription.AppendTo(nil)
-	for _, name := range slices.Concat(a.assignors, []string{instance}) { // holders of earlier releases offer only the last
+	for _, name := range a.assignors {
 		joining.Protocols = append(joining.Protocols, kmsg.JoinGroupRequestProtocol{Name: name, Metadata: metadata})
 	}
 	joined, err := h.sendJoin(ctx, c, g, joining)

@@ -20,7 +20,7 @@ const (
 	noStranger      stranger = iota
 	classicStranger          // or the holder of another cluster
 	newerStranger
-	earlierHolder // of another cluster and an earlier release, which shares no assignor
+	foreignStranger // a classic client that shares no assignor with the holder
 )
 
 // modelGroup is a group as Kafka 4.4 keeps it, with the daemons' instance and at most one other client.
@@ -90,7 +90,7 @@ func (k *modelGroup) exclusive(p registry.TopicPartition) bool {
 }
 
 func (k *modelGroup) strangerJoins(s stranger) {
-	if k.stranger != noStranger || s == earlierHolder && k.member != "" || s == newerStranger && (k.awaiting || k.syncing) {
+	if k.stranger != noStranger || s == foreignStranger && k.member != "" || s == newerStranger && (k.awaiting || k.syncing) {
 		return
 	}
 	k.stranger, k.reads = s, map[string]int32{}
@@ -197,7 +197,7 @@ func (k *modelGroup) identify(a action, now time.Time) error {
 
 func (k *modelGroup) join(a action, now time.Time) result {
 	a.generation = k.generation
-	if k.stranger == earlierHolder {
+	if k.stranger == foreignStranger {
 		return result{err: kerr.InconsistentGroupProtocol}
 	}
 	if err := k.identify(a, now); a.member != "" && err != nil {

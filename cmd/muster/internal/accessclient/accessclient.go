@@ -24,8 +24,6 @@ import (
 type Client struct {
 	*connect.Client
 	access.Editor
-
-	namedOld bool // the command has named the daemons that confirm nothing
 }
 
 // With is connect.WithTool for the commands of users and ACLs.

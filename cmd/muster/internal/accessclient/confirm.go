@@ -127,10 +127,6 @@ func (cl *Client) AwaitDaemons(c *cli.Command, effect Effect) error {
 		wait.Dial = new(net.Dialer).DialContext
 	}
 	lag, err := wait.Await(ctx, time.Now().Add(limit))
-	if len(lag.Old) > 0 && !cl.namedOld {
-		cl.namedOld = true
-		output.Notice(c, "daemon %s has an earlier release, which does not confirm changes; while it is cut off from etcd, it serves by the old rights", safetext.Ranges(lag.Old))
-	}
 	var causes []string
 	if len(lag.Registered) > 0 {
 		causes = append(causes, fmt.Sprintf("daemon %s has not confirmed it within %s", safetext.Ranges(lag.Registered), limit))
