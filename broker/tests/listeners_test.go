@@ -5,11 +5,15 @@ package tests
 import (
 	"bytes"
 	"context"
+	"crypto/pbkdf2"
 	"crypto/rand"
+	"crypto/sha256"
+	"crypto/sha512"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"hash"
 	"io"
 	"log/slog"
 	"net"
@@ -242,6 +246,63 @@ func TestRevocationClosesConnections(t *testing.T) {
 	alice.groups()
 	must(t, d.editor.ChangeUser(t.Context(), "alice", func(*access.User, bool) (bool, error) { return false, nil }))
 	awaitClose(t, alice.nc)
+}
+
+func TestNewPasswordClosesTheConnectionsOfTheOldOne(t *testing.T) {
+	t.Parallel()
+	d := startEveryListener(t)
+	d.allow("alice", access.Alter, access.Cluster())
+	logIn := func(password string) (both []*socket) {
+		both = []*socket{d.dial(d.ListenerAddress("sasl_plaintext"), nil), d.dial(d.ListenerAddress("sasl_ssl"), d.authority.Client())}
+		for _, s := range both {
+			if code := logInPlain(s, "alice", password); code != 0 {
+				t.Fatalf("the login with %q: error %d", password, code)
+			}
+		}
+		return both
+	}
+	setAsTool := func(password string) {
+		must(t, d.editor.ChangeUser(t.Context(), "alice", func(u *access.User, _ bool) (bool, error) { return true, u.SetPassword(password) }))
+	}
+	setAsClient := func(s *socket, mechanism int8, h func() hash.Hash, password string) {
+		t.Helper()
+		salted, err := pbkdf2.Key(h, password, []byte("salt"), access.MinIterations, h().Size())
+		must(t, err)
+		resp := s.ask(&kmsg.AlterUserSCRAMCredentialsRequest{Upsertions: []kmsg.AlterUserSCRAMCredentialsRequestUpsertion{
+			{Name: "alice", Mechanism: mechanism, Iterations: access.MinIterations, Salt: []byte("salt"), SaltedPassword: salted}}})
+		must(t, kerr.ErrorForCode(resp.(*kmsg.AlterUserSCRAMCredentialsResponse).Results[0].ErrorCode))
+	}
+	wantClosed := func(list []*socket) {
+		t.Helper()
+		for _, s := range list {
+			awaitClose(t, s.nc)
+		}
+	}
+
+	old := logIn("alice's secret")
+	setAsTool("second")
+	wantClosed(old)
+
+	// Each connection in turn changes the password with which it has logged in.
+	password := "second"
+	for i, next := range []string{"third", "fourth"} {
+		old = logIn(password)
+		setAsClient(old[i], 1, sha256.New, next)
+		wantClosed(old)
+		password = next
+	}
+
+	kept := logIn(password)
+	setAsClient(kept[0], 2, sha512.New, "another")
+	setAsClient(kept[1], 1, sha256.New, password)
+	d.allow("alice", access.Read, access.Topic("t"))
+	// The end of these connections shows that the daemon has looked for revoked logins since.
+	old = logIn("another")
+	setAsTool(password)
+	wantClosed(old)
+	for _, s := range kept {
+		s.groups()
+	}
 }
 
 func TestZooKeeperWritesNeedTheGroupsReadRight(t *testing.T) {

@@ -32,6 +32,8 @@ type Exchange struct {
 
 	user User // zero if the client has named none that exists
 	over bool
+	// proven names the credential of user with which the login has succeeded.
+	proven Mechanism
 
 	// From the first message of SCRAM.
 	name, header, clientNonce, transcript string
@@ -66,12 +68,14 @@ func (x *Exchange) Principal() string {
 }
 
 // Validity returns a function that reports whether a completed login still holds. It ends when the
-// user or its last password is deleted, even if they are created again.
+// credential with which the client has logged in is replaced or deleted.
 func (x *Exchange) Validity() func() bool {
-	table, name, since := x.Table, x.user.Name, x.user.passwordSince
+	table, name, m := x.Table, x.user.Name, x.proven
+	proven := x.user.Credentials[m].StoredKey
 	return func() bool {
 		u, _ := table.User(name)
-		return len(u.Credentials) > 0 && u.passwordSince == since
+		now, ok := u.Credentials[m]
+		return ok && bytes.Equal(now.StoredKey, proven)
 	}
 }
 
@@ -101,9 +105,9 @@ func (x *Exchange) plain(token string) error {
 	// kafka-configs may have set either mechanism, or each to another password.
 	for _, m := range []Mechanism{ScramSHA256, ScramSHA512} {
 		stored, _ := x.credential(m, name)
-		given, err := m.hashPassword(password, stored.Salt, stored.Iterations)
-		if err != nil || hmac.Equal(given.StoredKey, stored.StoredKey) {
-			return err
+		if m.matches(stored, password) {
+			x.proven = m
+			return nil
 		}
 	}
 	switch {
@@ -164,5 +168,6 @@ func (x *Exchange) scramFinal(token string) ([]byte, error) {
 	if !hmac.Equal(m.sum(clientKey), c.StoredKey) {
 		return nil, errWrongPassword
 	}
+	x.proven = m
 	return base64.StdEncoding.AppendEncode([]byte("v="), m.mac(c.ServerKey, x.transcript+message)), nil
 }

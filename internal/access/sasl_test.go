@@ -96,20 +96,50 @@ func TestUnknownUserHasTheSameSaltOnAllDaemons(t *testing.T) {
 	}
 }
 
-func TestLoginOutlastsAChangedPasswordButNoDeletion(t *testing.T) {
-	for _, keepUser := range []bool{false, true} {
-		e := withRFCUser(t)
-		x, _, _, err := exchange(e.Table, ScramSHA256, rfcFirst, rfcFinal)
-		valid, changed := x.Validity(), User{Name: "user"}
-		must(t, errors.Join(err, changed.SetPassword("new"), e.store(t, changed)))
-		if !valid() {
-			t.Error("a changed password has ended the login")
+func TestLoginEndsOnlyWithItsCredential(t *testing.T) {
+	other, err := ScramSHA512.hashPassword("other", []byte("salt"), MinIterations)
+	must(t, err)
+	for name, c := range map[string]struct {
+		change func(*User) error
+		ends   bool
+	}{
+		"a new password":           {func(u *User) error { return u.SetPassword("new") }, true},
+		"no password":              {func(u *User) error { u.Credentials = nil; return nil }, true},
+		"only another mechanism":   {func(u *User) error { u.Credentials = map[Mechanism]Credential{ScramSHA512: other}; return nil }, true},
+		"the same password":        {func(u *User) error { return u.SetPassword("pencil") }, false},
+		"the same record":          {func(*User) error { return nil }, false},
+		"more rights":              {func(u *User) error { u.Super = true; return nil }, false},
+		"another mechanism beside": {func(u *User) error { u.Credentials[ScramSHA512] = other; return nil }, false},
+	} {
+		for m, tokens := range map[Mechanism][]string{ScramSHA256: {rfcFirst, rfcFinal}, Plain: {"\x00user\x00pencil"}} {
+			e := withRFCUser(t)
+			x, _, _, err := exchange(e.Table, m, tokens...)
+			must(t, err)
+			valid := x.Validity()
+			must(t, e.ChangeUser(t.Context(), "user", func(u *User, _ bool) (bool, error) { return true, c.change(u) }))
+			if valid() == c.ends {
+				t.Errorf("after %s, the login with %s holds: %v", name, m, valid())
+			}
+			must(t, e.ChangeUser(t.Context(), "user", func(*User, bool) (bool, error) { return false, nil }))
+			if valid() {
+				t.Errorf("after %s, the login with %s outlasts its user", name, m)
+			}
 		}
-		must(t, e.ChangeUser(t.Context(), "user", func(u *User, _ bool) (bool, error) { u.Credentials = nil; return keepUser, nil }))
-		must(t, e.store(t, changed))
-		if valid() {
-			t.Errorf("user kept: %v: the login holds after the password was deleted and created", keepUser)
-		}
+	}
+}
+
+// PLAIN accepts the password of either mechanism, and they may differ.
+func TestPlainLoginDependsOnTheCredentialThatItMatched(t *testing.T) {
+	e := withRFCUser(t)
+	second, err := ScramSHA512.hashPassword("second", []byte("salt"), MinIterations)
+	must(t, err)
+	must(t, e.ChangeUser(t.Context(), "user", func(u *User, _ bool) (bool, error) { u.Credentials[ScramSHA512] = second; return true, nil }))
+	withFirst, _, _, errFirst := exchange(e.Table, Plain, "\x00user\x00pencil")
+	withSecond, _, _, errSecond := exchange(e.Table, Plain, "\x00user\x00second")
+	must(t, errors.Join(errFirst, errSecond))
+	must(t, e.ChangeUser(t.Context(), "user", func(u *User, _ bool) (bool, error) { u.RevokePassword(ScramSHA256); return true, nil }))
+	if first, second := withFirst.Validity()(), withSecond.Validity()(); first || !second {
+		t.Errorf("the login with the deleted password holds: %v; that with the other: %v", first, second)
 	}
 }
 

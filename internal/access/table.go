@@ -125,10 +125,6 @@ func (t *Table) applyUser(e registry.Event) error {
 	if err != nil {
 		return err
 	}
-	u.created, u.passwordSince = e.CreateRevision, e.ModRevision
-	if old.created == u.created && len(old.Credentials) > 0 {
-		u.passwordSince = old.passwordSince
-	}
 	t.users[principal] = u
 	for _, n := range u.Networks {
 		t.networks[n] = append(t.networks[n], principal)

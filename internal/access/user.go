@@ -39,9 +39,6 @@ type User struct {
 	Networks    []netip.Prefix           `json:"networks,omitempty"`
 	Credentials map[Mechanism]Credential `json:"credentials,omitempty"`
 	Profile     *Profile                 `json:"profile,omitempty"`
-
-	// A Table sets these revisions: of the record's creation, and since when it has had a password.
-	created, passwordSince int64
 }
 
 // A Credential is what a server needs to check a password (RFC 5802).
@@ -98,13 +95,26 @@ func (c Credential) Validate(m Mechanism) error {
 	return nil
 }
 
-// SetPassword replaces the user's credentials with new ones for both mechanisms.
-func (u *User) SetPassword(password string) error {
+// ValidatePassword returns an error if no user can have the password.
+func ValidatePassword(password string) error {
 	if password == "" || len(password) > MaxPassword || strings.ContainsRune(password, 0) {
 		return fmt.Errorf("a password must have 1 to %d bytes, and no NUL character", MaxPassword)
 	}
+	return nil
+}
+
+// SetPassword gives the user that password for both mechanisms. It keeps a credential that has the password
+// already, because a new one would end the logins of the old one.
+func (u *User) SetPassword(password string) error {
+	if err := ValidatePassword(password); err != nil {
+		return err
+	}
 	credentials := map[Mechanism]Credential{}
 	for _, m := range []Mechanism{ScramSHA256, ScramSHA512} {
+		if old, ok := u.Credentials[m]; ok && m.matches(old, password) {
+			credentials[m] = old
+			continue
+		}
 		salt := make([]byte, saltSize)
 		rand.Read(salt)
 		c, err := m.hashPassword(password, salt, MinIterations)
@@ -139,6 +149,12 @@ func (m Mechanism) hashPassword(password string, salt []byte, iterations int32) 
 		return Credential{}, fmt.Errorf("hash the password: %w", err)
 	}
 	return m.Credential(salted, salt, iterations), nil
+}
+
+// matches reports whether c is a credential of the password.
+func (m Mechanism) matches(c Credential, password string) bool {
+	given, err := m.hashPassword(password, c.Salt, c.Iterations)
+	return err == nil && hmac.Equal(given.StoredKey, c.StoredKey)
 }
 
 func (m Mechanism) newHash() hash.Hash {

@@ -17,6 +17,8 @@ import (
 // or grants, or is a super user. Grants keep the user because they would go with it, and Kafka's tools replace
 // a password by a deletion and a later upsertion. A user that is named twice is DUPLICATE_RESOURCE, and stays as it is.
 //
+// The connections that have logged in with a replaced or deleted credential end. The request's own one ends after the response.
+//
 // Versions:
 //
 //	0    the only one
@@ -46,6 +48,9 @@ func (h *handlers) alterCredentials(_ context.Context, r *wire.Request) wire.Ans
 			case c.mechanism == "":
 				err = refuse(kerr.UnsupportedSaslMechanism, "unknown SCRAM mechanism")
 			default:
+				if access.UserPrefix+c.user == r.Client.Principal {
+					r.ChangesLogin()
+				}
 				err = editError(h.opts.AccessEditor.ChangeUser(ctx, c.user, func(u *access.User, _ bool) (bool, error) {
 					keep, err := c.applyTo(u)
 					return keep || len(h.opts.AccessEditor.Table.Grants(u.Name)) > 0, err

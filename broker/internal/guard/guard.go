@@ -161,7 +161,7 @@ func (g *Guard) closeRevoked(closeAll func() int) {
 	g.closing.Lock()
 	defer g.closing.Unlock()
 	if n := closeAll(); n > 0 {
-		g.opts.Logger.Info("closed the connections of a deleted user, a revoked profile or a replaced cluster key", "connections", n)
+		g.opts.Logger.Info("closed the connections of a deleted user, a revoked profile, or a replaced password or cluster key", "connections", n)
 	}
 }
 

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"hash/maphash"
 	"net/http"
-	"reflect"
+	"net/netip"
 	"sync"
 	"time"
 
@@ -81,8 +81,9 @@ func (l *HTTPLogin) serveUser(w http.ResponseWriter, r *http.Request, next http.
 	}
 	table, client := l.guard.table, access.ClientAt(r.RemoteAddr)
 	mayDescribe := func() bool { return table.Decide(client, access.Describe, access.Cluster()).Allowed }
-	user, _ := table.User(name) // before the check, so that a change during it counts
-	err := l.checkPassword(r.Context(), &client, name, password)
+	x := &access.Exchange{Table: table, Mechanism: access.Plain}
+	err := l.checkPassword(r.Context(), x, client.Address, name, password)
+	client.Principal = x.Principal()
 	if err == nil && !mayDescribe() {
 		err = errNoDescribe
 	}
@@ -99,10 +100,8 @@ func (l *HTTPLogin) serveUser(w http.ResponseWriter, r *http.Request, next http.
 	case err != nil:
 		askForLogin(w, "wrong user name or password")
 	default:
-		serveWhile(w, r, next, func() bool {
-			now, _ := table.User(name)
-			return len(now.Credentials) > 0 && reflect.DeepEqual(now.Credentials, user.Credentials) && mayDescribe()
-		})
+		valid := x.Validity()
+		serveWhile(w, r, next, func() bool { return valid() && mayDescribe() })
 	}
 }
 
@@ -111,9 +110,9 @@ func askForLogin(w http.ResponseWriter, reason string) {
 	http.Error(w, reason, http.StatusUnauthorized)
 }
 
-// checkPassword sets the client's principal if the user exists.
-func (l *HTTPLogin) checkPassword(ctx context.Context, client *access.Client, name, password string) error {
-	queue := l.queues[maphash.Comparable(l.seed, client.Address)%loginQueues]
+// checkPassword runs the exchange in the queue of the client's address.
+func (l *HTTPLogin) checkPassword(ctx context.Context, x *access.Exchange, from netip.Addr, name, password string) error {
+	queue := l.queues[maphash.Comparable(l.seed, from)%loginQueues]
 	select {
 	case queue <- struct{}{}:
 	case <-time.After(loginQueueLimit):
@@ -122,9 +121,7 @@ func (l *HTTPLogin) checkPassword(ctx context.Context, client *access.Client, na
 		return ctx.Err()
 	}
 	defer func() { <-queue }()
-	x := access.Exchange{Table: l.guard.table, Mechanism: access.Plain}
 	_, _, err := x.Step([]byte("\x00" + name + "\x00" + password))
-	client.Principal = x.Principal()
 	if err != nil {
 		pause.Sleep(context.WithoutCancel(ctx), wrongPasswordDelay) // a guesser gains nothing by hanging up
 	}

@@ -96,9 +96,10 @@ func TestStreamEndsWithItsLogin(t *testing.T) {
 			go func() { ended <- p.get("/events", "ann", "secret") }()
 			synctest.Wait()
 			p.setPassword("bob", "other")
+			p.setPassword("ann", "secret")
 			time.Sleep(time.Second)
 			if len(ended) > 0 {
-				t.Fatal("the change of another user ends the stream")
+				t.Fatal("the change of another user, or the same password, ends the stream")
 			}
 			revoke(p)
 			time.Sleep(time.Second)

@@ -100,6 +100,7 @@ type Request struct {
 
 	unacknowledged bool // a Produce with acks=0
 	soleCommit     bool
+	changesLogin   bool
 }
 
 // Followed returns a channel that is closed when the next request begins to arrive on the
@@ -159,6 +160,9 @@ type conn struct {
 	endpoint *Endpoint     // nil if clients do not log in
 	waiting  *list.Element // its place in the lobby, under Server.mu
 	valid    func() bool   // whether its login still holds, under Server.mu; may be nil
+
+	changesLogin bool        // the running Answer has called Request.ChangesLogin, under Server.mu
+	revoked      atomic.Bool // the login has ended
 
 	connected time.Time
 	outdated  atomic.Bool  // see Request.Outdated
@@ -257,6 +261,9 @@ func (c *conn) read() error {
 		}
 		if err := c.pipeline.enter(c.ctx, c.srv.draining, size); err != nil {
 			return err
+		}
+		if c.revoked.Load() { // drain alone lets the requests in the buffer pass
+			return errRevoked
 		}
 		if err := c.accept(size); err != nil {
 			return err // with the pipeline as it is: nobody asks it any more
@@ -449,7 +456,14 @@ func (c *conn) complete(p pending) {
 		c.done(p, false, 0, c.ended())
 		return
 	}
+	if c.revoked.Load() {
+		c.done(p, false, 0, errRevoked)
+		return
+	}
 	bad, n, err := c.answer(p)
+	if p.req.changesLogin {
+		c.recheckLogin()
+	}
 	if err != nil {
 		c.broken = true
 		c.setReason(err) // before the reader can find that nothing is pending, and call it idle

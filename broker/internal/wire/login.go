@@ -21,7 +21,7 @@ var (
 	ErrNotAllowed   = errors.New("the address may not connect without a password or a certificate")
 )
 
-var errRevoked = errors.New("the user was deleted, its profile revoked, or the cluster key replaced")
+var errRevoked = errors.New("the user was deleted, its profile revoked, or its password or the cluster key replaced")
 
 var errMisdirected = errors.New("the client has dialed the name of another server")
 
@@ -173,19 +173,54 @@ func (c *conn) loginCut(err error) error {
 	return fmt.Errorf("%w: %w", errClientGone, err)
 }
 
-// CloseRevoked closes the connections of deleted users and of a replaced cluster key. Call it after
-// a change of Endpoint.Users.
+// CloseRevoked closes the connections whose login holds no longer. Call it after a change of Endpoint.Users.
 func (s *Server) CloseRevoked() (closed int) {
 	var revoked []*conn
 	s.mu.Lock()
 	for c := range s.connections {
-		if c.valid != nil && !c.valid() {
-			revoked, c.valid = append(revoked, c), nil
+		if !c.stopIfRevoked() {
+			continue
+		}
+		closed++
+		if !c.changesLogin {
+			revoked = append(revoked, c)
 		}
 	}
 	s.mu.Unlock()
 	for _, c := range revoked {
 		c.abort(errRevoked)
 	}
-	return len(revoked)
+	return closed
+}
+
+// stopIfRevoked reports whether the login has just ended. The connection then begins no further Handler
+// or Answer. The caller holds Server.mu.
+func (c *conn) stopIfRevoked() bool {
+	if c.valid == nil || c.valid() {
+		return false
+	}
+	c.valid = nil
+	c.revoked.Store(true)
+	c.setReason(errRevoked)
+	c.drain()
+	return true
+}
+
+// ChangesLogin says that the request may end the login of its own connection. Its response is then still
+// written, as the last one. Only an Answer may call it, and before it makes the change.
+func (r *Request) ChangesLogin() {
+	if c := r.conn; c != nil {
+		c.srv.mu.Lock()
+		defer c.srv.mu.Unlock()
+		r.changesLogin, c.changesLogin = true, true
+	}
+}
+
+// recheckLogin follows the response to a request that has called ChangesLogin. It does not leave the end to
+// CloseRevoked, whose abort could make TCP throw that response away.
+func (c *conn) recheckLogin() {
+	c.srv.mu.Lock()
+	defer c.srv.mu.Unlock()
+	c.changesLogin = false
+	c.stopIfRevoked()
 }

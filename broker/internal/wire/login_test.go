@@ -25,6 +25,7 @@ import (
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/internal/testkit/certs"
+	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
 
@@ -274,6 +275,53 @@ func TestReauthentication(t *testing.T) {
 			t.Errorf("%d requests were served, want 3", len(g.served))
 		}
 	})
+}
+
+func TestRequestThatEndsItsLoginIsAnsweredLast(t *testing.T) {
+	for name, c := range map[string]struct{ endsLogin, isNoticed bool }{
+		"the login ends, and the daemon notices that first": {true, true},
+		"the login ends, and the response is first":         {true, false},
+		"the login stays": {false, true},
+	} {
+		bubble.Test(t, func(t *testing.T) {
+			g, users, proceed := newGuarded(Options{}), testUsers(t), make(chan struct{})
+			g.Register(kmsg.AlterUserSCRAMCredentials.Int16(), 0, 0, func(_ context.Context, r *Request) Answer {
+				return func(ctx context.Context) (kmsg.Response, error) {
+					r.ChangesLogin()
+					<-proceed
+					return new(kmsg.AlterUserSCRAMCredentialsResponse), ctx.Err()
+				}
+			})
+			g.start(t, g.pipes, Endpoint{Users: users, SASL: true})
+			own, other := g.dial(), g.dial()
+			own.logIn(1, mechanisms("alice", password)[0])
+			other.logIn(1, mechanisms("alice", password)[0])
+			own.send(new(kmsg.AlterUserSCRAMCredentialsRequest))
+			own.send(new(kmsg.FindCoordinatorRequest))
+			synctest.Wait()
+			if c.endsLogin {
+				users.Apply(registry.Event{Key: access.UsersPrefix("") + "alice", Deleted: true})
+			}
+			if c.isNoticed {
+				g.CloseRevoked()
+			}
+			close(proceed)
+			own.frame()
+			g.CloseRevoked()
+			if !c.endsLogin {
+				own.frame()
+				own.wantPrincipal("User:alice")
+				// The request protects its connection only until its response.
+				users.Apply(registry.Event{Key: access.UsersPrefix("") + "alice", Deleted: true})
+				g.CloseRevoked()
+			}
+			for _, conn := range []*rawConn{own, other} {
+				if rest, err := io.ReadAll(conn); len(rest) > 0 || err != nil {
+					t.Errorf("%s: %d bytes before the end: %v", name, len(rest), err)
+				}
+			}
+		})
+	}
 }
 
 func TestOnlyTheClusterKeyPassesFromOutside(t *testing.T) {

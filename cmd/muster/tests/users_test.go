@@ -32,6 +32,11 @@ func TestUsers(t *testing.T) {
 	if !r.hasPassword("alice", "pencil") {
 		t.Error("alter has changed the password")
 	}
+	before, _ := r.table().User("alice")
+	r.expect(0, "users alter alice --password-file -")
+	if after, _ := r.table().User("alice"); !reflect.DeepEqual(after, before) {
+		t.Error("the same password has replaced the credentials, which ends their logins")
+	}
 	r.expect(0, "users list", "alice  no     SCRAM-SHA-256,SCRAM-SHA-512  10.2.0.0/16")
 	r.expect(0, "users alter alice --no-password", "user alice, with network")
 	r.expect(0, "users alter alice --no-network", "no password or network", "no client can be this user")

@@ -20,7 +20,8 @@ import (
 // userChange is what the flags of users create and alter ask for.
 type userChange struct {
 	to                        access.User
-	password, networks, super bool // which fields of to are meant
+	newPassword               string // empty for none
+	password, networks, super bool   // which of these are meant
 }
 
 func readUserChange(ctx context.Context, c *cli.Command) (ch userChange, err error) {
@@ -47,23 +48,27 @@ func readUserChange(ctx context.Context, c *cli.Command) (ch userChange, err err
 		}
 	}
 	if c.IsSet("password-file") {
-		if ch.to.Credentials, err = readCredentials(ctx, c); err != nil {
+		if ch.newPassword, err = readNewPassword(ctx, c); err != nil {
 			return ch, fmt.Errorf("--password-file: %w", err)
 		}
 	}
 	return ch, nil
 }
 
-func (ch userChange) applyTo(u *access.User) {
-	if ch.password {
-		u.Credentials = ch.to.Credentials
-	}
+func (ch userChange) applyTo(u *access.User) error {
 	if ch.networks {
 		u.Networks = ch.to.Networks
 	}
 	if ch.super {
 		u.Super = ch.to.Super
 	}
+	if ch.newPassword != "" {
+		return u.SetPassword(ch.newPassword)
+	}
+	if ch.password {
+		u.Credentials = nil
+	}
+	return nil
 }
 
 // effectOn says whether the change may take rights from u. A change that finds its work done counts too,
@@ -71,7 +76,7 @@ func (ch userChange) applyTo(u *access.User) {
 func (ch userChange) effectOn(u access.User) accessclient.Effect {
 	dropsNetwork := slices.ContainsFunc(u.Networks, func(n netip.Prefix) bool { return !slices.Contains(ch.to.Networks, n) })
 	addsNetworks := !dropsNetwork && len(ch.to.Networks) > len(u.Networks)
-	addsPassword := len(u.Credentials) == 0 && len(ch.to.Credentials) > 0
+	addsPassword := len(u.Credentials) == 0 && ch.newPassword != ""
 	endsPassword := ch.password && !addsPassword
 	endsNetwork := ch.networks && !addsNetworks
 	endsSuper := ch.super && !ch.to.Super
@@ -139,9 +144,9 @@ func writeUser(ctx context.Context, cl *accessclient.Client, name string, change
 		case !create && !exists:
 			return false, accessclient.NoUser(name)
 		}
-		change.applyTo(u)
+		err := change.applyTo(u)
 		written = factsOfUser(*u)
-		return true, nil
+		return true, err
 	})
 	return written, err
 }

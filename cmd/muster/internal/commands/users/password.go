@@ -19,26 +19,24 @@ import (
 	"github.com/muster-io/muster/internal/base/textfile"
 )
 
-// readCredentials returns the credentials of the password in --password-file.
-func readCredentials(ctx context.Context, c *cli.Command) (map[access.Mechanism]access.Credential, error) {
+// readNewPassword returns the password in --password-file.
+func readNewPassword(ctx context.Context, c *cli.Command) (string, error) {
 	password, err := readPassword(ctx, c)
 	switch {
 	case err != nil:
-		return nil, err
+		return "", err
 	case password == "":
-		return nil, errors.New("the password is empty")
+		return "", errors.New("the password is empty")
 	case !utf8.ValidString(password) || strings.ContainsRune(password, 0):
-		return nil, errors.New("the password is not UTF-8 text, or UTF-16 with a byte-order mark; save it as UTF-8")
+		return "", errors.New("the password is not UTF-8 text, or UTF-16 with a byte-order mark; save it as UTF-8")
 	case strings.ContainsAny(password, "\r\n"):
-		return nil, errors.New("more than one line: want only the password")
+		return "", errors.New("more than one line: want only the password")
 	case strings.TrimSpace(password) != password:
 		output.Notice(c, "the password begins or ends with white space, which clients must send too")
 	case strings.ContainsFunc(password, func(r rune) bool { return !unicode.IsPrint(r) }):
 		output.Notice(c, "the password has an invisible character, which clients must send too")
 	}
-	var u access.User
-	err = u.SetPassword(password)
-	return u.Credentials, err
+	return password, access.ValidatePassword(password)
 }
 
 func readPassword(ctx context.Context, c *cli.Command) (string, error) {

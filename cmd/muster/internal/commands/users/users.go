@@ -38,7 +38,7 @@ func Command() *cli.Command {
 			{Name: "describe", Usage: "show a user and the ACLs that apply to it", ArgsUsage: "NAME", Flags: connect.Flags(), Action: describeUser},
 			{
 				Name: "alter", Usage: "change a user's password, networks or super status", ArgsUsage: "NAME",
-				Description: "Changes only what the flags name. --network replaces all networks of the user.",
+				Description: "Changes only what the flags name. --network replaces all networks of the user. A new password closes the connections of the old one.",
 				Flags: settings(
 					&cli.BoolFlag{Name: "no-password", Usage: "remove the password, and close the connections that used it"},
 					&cli.BoolFlag{Name: "no-network", Usage: "remove all networks"},
