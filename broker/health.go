@@ -215,6 +215,7 @@ func (d selfCheck) Report() checkup.Report {
 		failing = append(failing, f.String())
 	}
 	r.Failing = firstCauses(failing)
+	r.Shortage = d.coordinator.Shortage()
 	r.Dropped = firstCauses(d.drops.Texts(time.Now()))
 	r.Replaced = d.logs.Replaced(time.Now())
 	r.Foreign = d.logs.Foreign()

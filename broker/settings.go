@@ -131,7 +131,7 @@ func (c *Config) offsetSettings() []Setting {
 			Help: "number of partitions of __consumer_offsets; applies only when that topic is created"},
 		{Flag: "offsets-retention-minutes", kafka: "offsets.retention.minutes", field: &c.OffsetsRetention,
 			unit: time.Minute, Default: 0, flagMin: 1, flagMax: 100 * 365 * 24 * 60, zero: zeroIsUnset,
-			DefaultText: "until room runs short, and at least 7 days", unsetInKafka: math.MaxInt32,
+			DefaultText: "no limit", unsetInKafka: math.MaxInt32,
 			Help: "how long __consumer_offsets keeps the offsets of a group without members"},
 		{Flag: "offsets-retention-check-interval-ms", kafka: "offsets.retention.check.interval.ms", long: true, field: &c.OffsetsRetentionCheck,
 			unit: time.Millisecond, Default: 10 * time.Minute, min: 1, flagMax: 86_400_000,

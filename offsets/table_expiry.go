@@ -128,22 +128,11 @@ func (t *Table) Expired(now time.Time, facts Facts) map[string][]Committed {
 	return expired
 }
 
-// RestsSince returns when a group last committed or had members. It returns false if the group has no
-// offsets, or if no sweep has found it without members since a member last used the table.
-func (t *Table) RestsSince(group string) (time.Time, bool) {
+// IsIdle reports whether a group has offsets, and a sweep has found it without members since a member last used the table.
+// That includes a group that has never had members.
+func (t *Table) IsIdle(group string) bool {
 	g := t.groups[group]
-	if g == nil || g.count == 0 || g.members == hasMembers || t.HasFloors(group) {
-		return time.Time{}, false
-	}
-	since := max(g.members, 0)
-	for _, o := range g.topics {
-		for i := range o.entries {
-			if e := &o.entries[i]; e.id != gone {
-				since = max(since, e.timestamp)
-			}
-		}
-	}
-	return time.UnixMilli(since), true
+	return g != nil && g.count > 0 && g.members != hasMembers && !t.HasFloors(group)
 }
 
 // Seen returns a record to append when the caller finds that a group has members, so that a

@@ -21,7 +21,7 @@ groups:
           summary: daemon {{ $labels.broker }} is down, or does not answer
           action: muster status
       - alert: MusterClusterTrouble
-        expr: max by (cluster, kind, broker) (muster_cluster_trouble{kind!~"no_quorum|daemon_down|daemon_silent|observer_behind|certificate_expiring|records_dropped"}) > 0
+        expr: max by (cluster, kind, broker) (muster_cluster_trouble{kind!~"no_quorum|daemon_down|daemon_silent|observer_behind|certificate_expiring|records_dropped|group_room_short"}) > 0
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -41,6 +41,13 @@ groups:
         annotations:
           summary: a certificate or CA of daemon {{ $labels.broker }}, or a member's profile, expires within 30 days, or has expired
           action: muster status
+      - alert: MusterGroupMemory
+        expr: max by (cluster, broker) (muster_cluster_trouble{kind="group_room_short"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: daemon {{ $labels.broker }} is short of room for groups and their offsets, and will soon refuse new groups
+          action: Delete unused groups with muster groups delete, or set --offsets-retention-minutes, which applies to every idle group.
       - alert: MusterGroupNeedsYou
         expr: max by (cluster, group, kind) (muster_group_trouble) > 0
         for: 1m
@@ -68,7 +75,7 @@ groups:
     rules:
       # The rules above report a daemon that is down, and the problems that make others unready.
       - alert: MusterNotReady
-        expr: (muster_ready == 0 or up{job="muster"} == 0) and on (cluster) up{job="muster"} == 1 unless on (cluster) muster_cluster_trouble{kind!~"certificate_expiring|records_dropped"}
+        expr: (muster_ready == 0 or up{job="muster"} == 0) and on (cluster) up{job="muster"} == 1 unless on (cluster) muster_cluster_trouble{kind!~"certificate_expiring|records_dropped|group_room_short"}
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -90,11 +97,6 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} has refused a join with {{ $labels.error }}; its log names the group'
-      - alert: MusterGroupMemory
-        expr: muster_group_memory_bytes > 0.4 * muster_group_memory_limit_bytes
-        labels: {severity: warning}
-        annotations:
-          summary: '{{ $labels.instance }} will soon refuse new groups'
       - alert: MusterZooKeeperClientsRefused
         expr: increase(muster_zookeeper_connections_refused_total{reason!="unavailable"}[10m]) > 0
         labels: {severity: warning}

@@ -170,8 +170,7 @@ tests:
     interval: 30s
     input_series:
       - {series: 'up{job="muster",instance="n1"}', values: 1x80}
-      - {series: 'muster_group_memory_bytes{instance="n1"}', values: 41x80}
-      - {series: 'muster_group_memory_limit_bytes{instance="n1"}', values: 100x80}
+      - {series: 'muster_cluster_trouble{instance="n1",kind="group_room_short",broker="1"}', values: 1x80}
       - {series: 'muster_disk_usable_bytes{instance="n1"}', values: 1000-5x80}
       - {series: 'process_open_fds{instance="n1",job="muster"}', values: 81x80}
       - {series: 'process_max_fds{instance="n1",job="muster"}', values: 100x80}
@@ -179,7 +178,7 @@ tests:
       - expr: count by (alertname, broker, group, kind) (ALERTS{alertstate="firing"})
         eval_time: 35m
         exp_samples:
-          - {labels: '{alertname="MusterGroupMemory"}', value: 1}
+          - {labels: '{alertname="MusterGroupMemory",broker="1"}', value: 1}
           - {labels: '{alertname="MusterDiskFilling"}', value: 1}
           - {labels: '{alertname="MusterOpenFiles"}', value: 1}
   - name: backups are missing, unless they are off or only late, or another alert has the cause

@@ -150,7 +150,7 @@ func (m *Migrator) updateKeys(ctx context.Context, f Facts) error {
 // declareSettled writes the record even if the phase is unchanged. Its revision and time
 // tell the next Settle which offsets are newer. In phase dual both stores get each commit, so that
 // record stays as it is. So does an operator's record of phase topic in a group without keys, because
-// nothing else keeps that group from being evicted.
+// a daemon of Muster 0.10 may otherwise evict that group.
 func (m *Migrator) declareSettled(ctx context.Context, f Facts) error {
 	paths := m.Root.Group(f.Group)
 	t := registry.Txn{

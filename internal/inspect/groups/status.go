@@ -87,6 +87,7 @@ const (
 	TroubleWorkFailing  TroubleKind = "work_failing"
 	TroubleLogsReplaced TroubleKind = "logs_replaced"
 	TroubleLogsForeign  TroubleKind = "logs_foreign"
+	TroubleGroupRoom    TroubleKind = "group_room_short"
 	TroubleKafkaSlow    TroubleKind = "kafka_slow"
 	TroubleTLSFile      TroubleKind = "tls_file_unused"
 	TroubleCertificate  TroubleKind = "certificate_expiring"

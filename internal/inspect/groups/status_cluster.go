@@ -256,6 +256,9 @@ func (h *health) suspicions(o *Observation) (list []suspicion) {
 		if a.Logs != "" {
 			add(TroubleLogsFailed, "has logs that have failed", a.Logs)
 		}
+		if a.Shortage != "" {
+			add(TroubleGroupRoom, "is short of room for new groups", a.Shortage)
+		}
 		if a.Dropped != "" {
 			add(TroubleDropped, "has dropped records", a.Dropped+"; then send those records again; this report ends 5 minutes after the last refusal")
 		}

@@ -168,6 +168,14 @@ var ofCluster = []Row{
 		See:      "brokers describe BROKER",
 	},
 	{
+		Kind:     "group_room_short",
+		Code:     "group-room-short",
+		Severity: Warning,
+		Means:    "groups and their offsets have used three quarters of the memory, or of the share of etcd's quota, at which a daemon refuses new groups; it drops no group by itself",
+		Do:       "delete unused groups with muster groups delete, or set --offsets-retention-minutes, which applies to every idle group; or raise the named limit",
+		See:      "groups list",
+	},
+	{
 		// The delay lets an outage show as one.
 		Kind:     "kafka_slow",
 		Code:     "kafka-slow",

@@ -31,6 +31,8 @@ type Report struct {
 	Dropped string `json:"dropped,omitempty"`
 	// Foreign names the logs that it keeps although the registry does not know them, and their place.
 	Foreign string `json:"foreign,omitempty"`
+	// Shortage says which room for new groups runs short, and how to make room.
+	Shortage string `json:"shortage,omitempty"`
 	// Failing names the work that it keeps trying without success, with the causes.
 	Failing string `json:"failing,omitempty"`
 	// Certificates names those that have expired, or soon will.

@@ -71,7 +71,7 @@ func (c *topicCommit) buildRequest() {
 			LeaderEpoch: in.Epoch, Metadata: in.Metadata, Timestamp: in.Timestamp, Fence: in.Fence,
 			Expects: in.Expects, Expected: in.Expected}
 		if c.m.opts.Retention == 0 {
-			out.Timestamp = -1 // a client's wrong clock would make a working group the first to be evicted
+			out.Timestamp = -1 // a client's wrong clock must not make its offsets expire once a retention is set
 		}
 		if in.Err == nil && c.m.blocked.has(in.Topic, c.p) {
 			in.Err = errPurging

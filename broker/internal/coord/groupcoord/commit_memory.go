@@ -1,15 +1,18 @@
 package groupcoord
 
 import (
+	"cmp"
 	"fmt"
+	"strings"
 	"sync/atomic"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/metric"
-	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/registry"
 )
 
 const (
@@ -60,21 +63,59 @@ func (m *Manager) exportOffsetMemory() {
 // chargeOffsets brings the shard's part of the memory up to date.
 func (t *shard) chargeOffsets() {
 	keys := t.memory.perOffset * int64(t.Stats().Offsets)
-	ownGrew := t.memory.own.set(t.Bytes() + keys)
-	etcdGrew := t.memory.etcd.set(keys + traceBytes*int64(t.groups.Len()))
-	if m := t.memory.m; (ownGrew || etcdGrew) && m.lacks() != "" {
-		pause.Signal(m.shortage)
+	t.memory.own.set(t.Bytes() + keys)
+	if t.memory.perOffset > 0 { // the share of etcd limits only the partitions that are there
+		t.memory.etcd.set(keys + traceBytes*int64(t.groups.Len()))
 	}
 }
 
-func (c *charge) set(bytes int64) (grew bool) {
-	if bytes == c.bytes {
-		return false
+func (c *charge) set(bytes int64) {
+	if bytes != c.bytes {
+		c.total.Add(bytes - c.bytes)
+		c.bytes = bytes
 	}
-	grew = bytes > c.bytes
-	c.total.Add(bytes - c.bytes)
-	c.bytes = bytes
-	return grew
+}
+
+// etcdShare returns the part of Options.EtcdShare that belongs to this daemon's partitions, or 0 for no limit.
+func (m *Manager) etcdShare() int64 {
+	if m.opts.EtcdShare == nil {
+		return 0
+	}
+	topic, _ := m.opts.Cluster.Snapshot().Topics.Get(registry.OffsetsTopic)
+	return m.opts.EtcdShare() / int64(max(len(topic.Partitions), 1)) * m.shards.Load()
+}
+
+// shortFrom is the percentage of the room for new groups from which Shortage reports it.
+const shortFrom = 75
+
+// Shortage says which room for new groups runs short, and how to make room. It returns "" if there is enough.
+// Idle groups fill that room, and the Manager never drops one unasked.
+func (m *Manager) Shortage() string {
+	var short []string
+	for _, room := range []struct {
+		name        string
+		used, limit int64
+	}{
+		{"the memory for offsets", m.offsetMemory.Load(), m.opts.MaxOffsetMemory},
+		{"the memory for Kafka groups", m.opts.GroupMemory.Load(), cmp.Or(m.opts.Groups.MaxMemory, group.DefaultMaxMemory)},
+		{"the share of etcd's quota", m.etcdBytes.Load(), m.etcdShare()},
+	} {
+		forNewGroups := room.limit / 2
+		if forNewGroups <= 0 {
+			continue
+		}
+		if percent := float64(room.used) / float64(forNewGroups) * 100; percent >= shortFrom {
+			short = append(short, fmt.Sprintf("%s is %d%% full", room.name, int(min(percent, 100))))
+		}
+	}
+	if len(short) == 0 {
+		return ""
+	}
+	text := strings.Join(short, ", ") + ", and new groups are refused at 100%; delete unused groups with muster groups delete"
+	if m.opts.Holds != nil { // Kafka's own retention applies to the offsets
+		return text + ", or give the daemon more memory"
+	}
+	return text + ", or let offsets expire with --offsets-retention-minutes, which applies to every idle group"
 }
 
 // checkMemory refuses a client's commit that needs more memory than offsets have left. Those who

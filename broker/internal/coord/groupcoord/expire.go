@@ -15,25 +15,16 @@ import (
 // sweepCallTimeout bounds a step of a sweep that reads the registry.
 const sweepCallTimeout = time.Minute
 
-// sweepLoop periodically removes expired offsets until ctx ends. It evicts resting groups then too,
-// and as soon as room runs short.
+// sweepLoop periodically removes expired offsets until ctx ends.
 func (m *Manager) sweepLoop(ctx context.Context) {
 	tick := time.NewTicker(m.opts.RetentionCheck)
 	defer tick.Stop()
-	shortage := m.shortage
-	var evictAgain <-chan time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
 			m.sweep(ctx)
-		case <-shortage:
-		case <-evictAgain:
-			shortage = m.shortage
-		}
-		if !m.evictResting(ctx) { // each commit would have all groups searched again
-			shortage, evictAgain = nil, time.After(evictionPause)
 		}
 	}
 }
@@ -55,16 +46,12 @@ func (m *Manager) sweepPartition(ctx context.Context, p int32, expire bool) erro
 	var names []string
 	var empty bool
 	var topics map[offsets.TopicID]bool
-	err := m.runtime.Submit(p, func(t *shard, now time.Time) coordinator.Result {
+	err := m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
 		names, topics = t.Contents()
 		empty = len(names) == 0
 		names = slices.DeleteFunc(names, t.active) // these have no members in the registry
 		if m.opts.Retention == 0 {
-			// Such groups pile up, and each would cost two reads. An eviction makes those reads itself.
-			names = slices.DeleteFunc(names, func(name string) bool {
-				_, resting := t.longResting(name, now.Add(-m.minRest))
-				return resting
-			})
+			names = slices.DeleteFunc(names, t.IsIdle) // such groups pile up, and each would cost two reads
 		}
 		return coordinator.Result{}
 	}).Wait(ctx)

@@ -85,7 +85,7 @@ type Options struct {
 	// Gate, if set, makes the clients of groups wait that the old ZooKeeper has.
 	Gate *cutover.Gate
 
-	Retention        time.Duration // offsets.retention.minutes; with zero, see evict.go
+	Retention        time.Duration // offsets.retention.minutes; with zero, no offset expires
 	RetentionCheck   time.Duration // offsets.retention.check.interval.ms
 	CommitTimeout    time.Duration // offsets.commit.timeout.ms
 	MetadataMaxBytes int           // offset.metadata.max.bytes
@@ -152,8 +152,6 @@ type Manager struct {
 	offsetMemory  atomic.Int64
 	etcdBytes     atomic.Int64  // about what the groups of the shards take in etcd
 	shards        atomic.Int64  // how many are in use
-	shortage      chan struct{} // holds a token when room has run short
-	minRest       time.Duration // the constant, except in tests
 	groupWarnings *rate.Limiter // refused clients retry, and would flood the log
 
 	handedOver handedOver
@@ -170,7 +168,7 @@ func New(o Options) *Manager {
 	o.GroupMemory = cmp.Or(o.GroupMemory, new(atomic.Int64))
 	o.Failures = cmp.Or(o.Failures, retrylog.NewTracker(o.Logger))
 	m := &Manager{opts: o, host: o.Host, latest: map[int32]predecessor{}, metrics: newOffsetMetrics(o.Metrics, o.Commits),
-		audits: make(chan struct{}, 1), shortage: make(chan struct{}, 1), minRest: minRest, groupWarnings: rate.NewLimiter(warningsPerSecond, warningBurst)}
+		audits: make(chan struct{}, 1), groupWarnings: rate.NewLimiter(warningsPerSecond, warningBurst)}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.registry = registryReader{&m.opts}
 	m.shares = shareGroups{m}

@@ -22,7 +22,7 @@ type offsetMetrics struct {
 func newOffsetMetrics(r prometheus.Registerer, commits *offsetstore.Counters) *offsetMetrics {
 	return &offsetMetrics{
 		topic:   commits,
-		removed: metric.Counter(r, "offsets_removed_total", "Records that remove offsets which have expired or were evicted, or whose group or topic was deleted."),
+		removed: metric.Counter(r, "offsets_removed_total", "Records that remove offsets which have expired, or whose group or topic was deleted."),
 		loads: metric.Histogram(r, "coordinator_load_duration_seconds",
 			"Time that it took to read the log of a coordinator's partition.", loadBuckets).WithLabelValues(),
 		bad:      metric.Counter(r, "coordinator_bad_records_total", "Records in the logs of coordinators that were unreadable and skipped."),

@@ -145,27 +145,6 @@ func (r registryReader) readMembers(ctx context.Context, group string) (offsets.
 	return members, nil
 }
 
-// keepsForGood reports whether a group has offsets in the registry, or a migration record that Kafka
-// members have not written. Such a group came from a store that never forgets.
-func (r registryReader) keepsForGood(ctx context.Context, group string) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, sweepCallTimeout)
-	defer cancel()
-	paths := r.opts.Root.Group(group)
-	res, err := r.opts.Store.Txn(ctx, registry.Txn{
-		If:   []registry.Cond{keys.None(paths.Offsets())},
-		Then: []registry.Op{registry.Get(paths.Migration())},
-	})
-	if err != nil || !res.Succeeded {
-		return true, err
-	}
-	for _, kv := range res.Items[0].KVs {
-		if rec, err := registry.ParseMigration(kv); err != nil || !rec.Automatic {
-			return true, nil
-		}
-	}
-	return false, nil
-}
-
 // topicIDs returns the current ids of topics, uuid.Nil for deleted ones. It omits topics
 // whose id is unknown.
 func (r registryReader) topicIDs(ctx context.Context, topics map[offsets.TopicID]bool) (map[string]uuid.UUID, error) {

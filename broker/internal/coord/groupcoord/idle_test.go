@@ -1,10 +1,8 @@
 package groupcoord
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"log/slog"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -12,7 +10,6 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/api"
 	"github.com/muster-io/muster/broker/internal/coordinator"
-	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
@@ -24,15 +21,13 @@ const day = 10 * time.Minute
 // resting is a manager without a retention, which runs in virtual time.
 type resting struct {
 	*raced
-	log bytes.Buffer
 }
 
 func withoutRetention(t *testing.T, test func(*resting)) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		r := &resting{raced: race(t)}
-		r.opts.Retention, r.opts.Logger = 0, slog.New(slog.NewTextHandler(&r.log, nil))
-		r.minRest = 7 * day
+		r.opts.Retention = 0
 		test(r)
 	})
 }
@@ -56,7 +51,6 @@ func (r *resting) check(after time.Duration, want string) {
 	r.Helper()
 	time.Sleep(after)
 	r.sweep(r.Context())
-	r.evictResting(r.Context())
 	if got := r.groups(); got != want {
 		r.Errorf("after %v more, the groups are %q, want %q", after, got, want)
 	}
@@ -75,8 +69,11 @@ func (r *resting) groups() (names string) {
 	return names
 }
 
-// roomFor sets the limit from which n groups are just enough.
-func (r *resting) roomFor(n int64) { r.opts.MaxOffsetMemory = (n*1400 + 700) * 8 / 3 }
+func (r *resting) tryCommit(group string) error {
+	commits := []api.OffsetCommit{{Topic: "t", Epoch: -1, Timestamp: -1, Sender: &api.Sender{Client: "c", Connected: time.Now()}}}
+	_, err := r.Commit(&api.OffsetCommitRequest{Group: group, Version: 8, Generation: -1, Retention: -1, Commits: commits}, nil).Wait(r.Context())
+	return err
+}
 
 func TestNothingExpiresWithoutARetention(t *testing.T) {
 	withoutRetention(t, func(r *resting) {
@@ -89,81 +86,93 @@ func TestNothingExpiresWithoutARetention(t *testing.T) {
 	})
 }
 
-func TestLongestRestingGroupsAreEvictedAfterAWeek(t *testing.T) {
+func TestWrongClockCostsNoOffsetOnceARetentionIsSet(t *testing.T) {
 	withoutRetention(t, func(r *resting) {
-		r.commit("c", "a", "d", "b")
 		r.timestamp = 0
 		r.commit("wrong-clock")
-		r.roomFor(3)
-		r.minRest = minRest
-		r.check(7*24*time.Hour-time.Minute, "a b c d wrong-clock")
-		r.reload()
-		r.check(time.Hour, "b d wrong-clock")
-		if log := r.log.String(); strings.Count(log, "evicted") != 2 || !strings.Contains(log, "group=a ") || !strings.Contains(log, "group=c ") {
-			r.Errorf("the log has:\n%s", log)
-		}
+		r.opts.Retention = 7 * day
+		r.check(day, "wrong-clock")
 	})
 }
 
-func TestSomeGroupsAreNeverEvicted(t *testing.T) {
-	withoutRetention(t, func(r *resting) {
-		r.commit("automatic", "keyed", "migrated", "plain", "running", "unreadable")
-		time.Sleep(8 * day)
-		paths := r.opts.Root.Group
-		r.put(paths("automatic").Migration(), string(keys.AutomaticMigration(time.Now())))
-		r.put(paths("keyed").Migration(), string(keys.AutomaticMigration(time.Now())))
-		r.put(paths("keyed").Offset(registry.Partition{Topic: "t", Home: 9}), "1")
-		r.put(paths("migrated").Migration(), `{"version":1,"phase":"topic","timestamp":"1"}`)
-		r.put(paths("unreadable").Migration(), "?")
-		r.put(paths("running").ID("m"), "{}")
-		r.roomFor(0)
-		r.check(0, "keyed migrated running unreadable")
-		r.put(paths("running").ID("m"), "")
-		r.check(0, "keyed migrated running unreadable")
-		r.check(7*day, "keyed migrated unreadable")
-	})
+func TestShortRoomIsReportedAndCostsNoGroup(t *testing.T) {
+	const remedies = "% full, and new groups are refused at 100%; delete unused groups with muster groups delete, " +
+		"or let offsets expire with --offsets-retention-minutes, which applies to every idle group"
+	for room, c := range map[string]struct {
+		limit   func(*resting)
+		refusal error
+	}{
+		"the memory for offsets": {func(r *resting) { r.opts.MaxOffsetMemory = 40_000 }, errOffsetMemory},
+		"the share of etcd's quota": {func(r *resting) {
+			r.opts.MaxOffsetMemory, r.opts.EtcdShare = 1<<30, func() int64 { return 80 * keyBytes }
+			r.runtime.Post(0, func(t *shard, _ time.Time) coordinator.Result {
+				t.memory.perOffset = keyBytes // as if the topic were in etcd
+				return coordinator.Result{}
+			})
+		}, errEtcdShare},
+	} {
+		t.Run(room, func(t *testing.T) {
+			withoutRetention(t, func(r *resting) {
+				c.limit(r)
+				r.opts.RetentionCheck = 24 * time.Hour
+				r.work.Go(func() { r.sweepLoop(r.Context()) })
+				var accepted []string
+				warned := 0
+				for {
+					name := fmt.Sprintf("g%03d", len(accepted))
+					if err := r.tryCommit(name); err == c.refusal {
+						break
+					} else if err != nil {
+						r.Fatal(err)
+					}
+					accepted = append(accepted, name)
+					synctest.Wait()
+					if r.Shortage() != "" {
+						warned++
+					}
+				}
+				if warned < len(accepted)/5 || warned > len(accepted)/3 {
+					r.Errorf("%d of the %d groups before the first refusal came with a warning, want a quarter", warned, len(accepted))
+				}
+				if got := r.Shortage(); !strings.HasPrefix(got, room+" is ") || !strings.HasSuffix(got, remedies) {
+					r.Errorf("the shortage is %q", got)
+				}
+				r.check(8*24*time.Hour, strings.Join(accepted, " "))
+
+				for _, name := range accepted[:len(accepted)/2] {
+					if err := r.DeleteGroup(r.Context(), name); err != nil {
+						r.Fatal(err)
+					}
+				}
+				synctest.Wait()
+				if got, err := r.Shortage(), r.tryCommit("new"); got != "" || err != nil {
+					r.Errorf("without half of the groups, the shortage is %q, and a new group gets %v", got, err)
+				}
+			})
+		})
+	}
 }
 
-func TestNothingIsEvictedWithARetention(t *testing.T) {
+func TestShortMemoryOfKafkaGroupsIsReported(t *testing.T) {
 	withoutRetention(t, func(r *resting) {
-		r.commit("a")
-		r.opts.Retention = 30 * day
-		r.roomFor(0)
-		r.check(8*day, "a")
-	})
-}
-
-func TestEvictionComesBeforeARefusal(t *testing.T) {
-	withoutRetention(t, func(r *resting) {
-		r.roomFor(20)
-		r.opts.RetentionCheck = 100 * day
-		r.work.Go(func() { r.sweepLoop(r.Context()) })
-		for _, age := range []string{"old", "young"} {
-			time.Sleep(8 * day)
-			for i := range 20 {
-				r.commit(fmt.Sprint(age, i))
+		r.opts.Groups.MaxMemory = 2000
+		for used, want := range map[int64]string{740: "", 750: "the memory for Kafka groups is 75% full", 1900: "the memory for Kafka groups is 100% full"} {
+			r.opts.GroupMemory.Store(used)
+			if got, _, _ := strings.Cut(r.Shortage(), ","); got != want {
+				r.Errorf("with %d bytes, the shortage is %q, want %q", used, got, want)
 			}
 		}
-		if got := r.groups(); strings.Contains(got, "old") || strings.Count(got, "young") != 20 {
-			r.Errorf("the groups are %s", got)
-		}
 	})
 }
 
-func TestShareOfEtcdIsALimitToo(t *testing.T) {
+// No group is refused for the share of etcd while the offsets topic is on disk.
+func TestShareOfEtcdIsNotShortForOffsetsOnDisk(t *testing.T) {
 	withoutRetention(t, func(r *resting) {
-		r.opts.MaxOffsetMemory, r.opts.EtcdShare = 1<<30, func() int64 { return 3 * keyBytes }
-		r.runtime.Post(0, func(t *shard, _ time.Time) coordinator.Result {
-			t.memory.perOffset = keyBytes // as if the topic were in etcd
-			return coordinator.Result{}
-		})
+		r.opts.MaxOffsetMemory, r.opts.EtcdShare = 1<<30, func() int64 { return keyBytes }
 		r.commit("a", "b")
-		commits := []api.OffsetCommit{{Topic: "t", Epoch: -1, Timestamp: -1, Sender: &api.Sender{Client: "c", Connected: time.Now()}}}
-		if _, err := r.Commit(&api.OffsetCommitRequest{Group: "c", Version: 8, Generation: -1, Retention: -1, Commits: commits}, nil).Wait(r.Context()); err != errEtcdShare {
-			r.Errorf("a new group gets %v", err)
+		if got := r.Shortage(); got != "" {
+			r.Errorf("the shortage is %q", got)
 		}
-		r.check(8*day, "b")
-		r.commit("c")
 	})
 }
 
