@@ -111,6 +111,13 @@ func TestReleasedEpochMarks(t *testing.T) {
 }
 
 func (a *archived) writeEpochMarks() {
+	a.consumeAfterAMigration()
+	a.awaitOffset(a.kafkaClient(), "shop", "4 muster:4@0")
+	a.run("produce orders", "unread\nunread\n")
+}
+
+// consumeAfterAMigration takes group shop from the old ZooKeeper to phase topic, where it commits offset 4.
+func (a *archived) consumeAfterAMigration() {
 	old := a.serveCutover("127.0.0.1:9493")
 	a.record("cluster-id", "registry get /cluster/id")
 	a.run("topics create orders --partitions 1 --config retention.ms=-1", "")
@@ -120,8 +127,6 @@ func (a *archived) writeEpochMarks() {
 	a.run("offsets migrate shop", "")
 	a.run("offsets migrate advance shop", "")
 	a.run("consume orders -e --group shop", "")
-	a.awaitOffset(a.kafkaClient(), "shop", "4 muster:4@0")
-	a.run("produce orders", "unread\nunread\n")
 }
 
 // TestReleasedClusterThatFoundsTogether starts a node whose settings have the initial cluster state "all".

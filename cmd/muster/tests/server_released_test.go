@@ -37,19 +37,11 @@ const changedSettings = `--broker-id=7 --auto-create-topics=false --num-partitio
 	--group-consumer-max-size=6 --group-consumer-assignors=RangeAssignor --group-consumer-migration-policy=UPGRADE
 	--group-consumer-rebalance-heartbeat-interval-ms=8 --group-consumer-heartbeat-hold-ms=9`
 
-// changedDefaults has the defaults that differ from the release on purpose.
-var changedDefaults = strings.NewReplacer("flag --offsets-retention-minutes=10080\n", "", "offsets.retention.minutes=10080", "offsets.retention.minutes=2147483647",
-	// The release has called the flag's default a change, and the other value the default.
-	"STATIC_BROKER_CONFIG read-only=true (auto.create.topics.enable=true STATIC_BROKER_CONFIG) (auto.create.topics.enable=false DEFAULT_CONFIG)",
-	"DEFAULT_CONFIG read-only=true (auto.create.topics.enable=true DEFAULT_CONFIG)",
-	"DEFAULT_CONFIG read-only=true (auto.create.topics.enable=false DEFAULT_CONFIG)",
-	"STATIC_BROKER_CONFIG read-only=true (auto.create.topics.enable=false STATIC_BROKER_CONFIG) (auto.create.topics.enable=true DEFAULT_CONFIG)")
-
-// The daemon has every flag, variable, default and DescribeConfigs entry of Muster 0.9.
+// The daemon has every flag, variable, default and DescribeConfigs entry of Muster 0.10.
 // It may have more, and may explain them in other words.
 func TestReleasedSettings(t *testing.T) {
 	parallel(t)
-	const recording = "testdata/settings-89b7c5c4.txt"
+	const recording = "testdata/settings-567bb2ef.txt"
 	program := cmp.Or(*recordSettings, os.Args[0])
 	got := slices.Concat(serverFlagsOf(t, program), brokerConfigsOf(t, program, "default", ""), brokerConfigsOf(t, program, "changed", changedSettings))
 	if *recordSettings != "" {
@@ -59,7 +51,7 @@ func TestReleasedSettings(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for line := range strings.Lines(changedDefaults.Replace(string(want))) {
+	for line := range strings.Lines(string(want)) {
 		if !slices.Contains(got, line) {
 			t.Errorf("missing: %s", line)
 		}
