@@ -36,6 +36,9 @@ type Header struct {
 // happen twice.
 func (r *Record) Owned() bool { return r.from().owned() }
 
+// Releasing reports whether a handoff or a stop waits for the records of this record's partition. It is not for users.
+func (r *Record) Releasing() bool { return r.from().releasing() }
+
 // Token returns the fencing token of the ownership. Each later owner of the partition, in any
 // process, has a higher one.
 func (r *Record) Token() int64 { return r.from().token() }
@@ -65,12 +68,22 @@ func (r *Record) Hold() (done func(error)) {
 // origin is where a Record comes from: a ticket, a batch or a test.
 type origin interface {
 	owned() bool
+	releasing() bool
 	token() int64
 	hold() (done func(error))
 }
 
 func (t *ticket) owned() bool  { return t.o.Alive() }
 func (t *ticket) token() int64 { return t.o.Token }
+
+func (t *ticket) releasing() bool {
+	select {
+	case <-t.o.Revoked():
+		return true
+	default:
+		return false
+	}
+}
 
 func (t *ticket) hold() func(error) {
 	t.held = true
@@ -96,6 +109,7 @@ type testOrigin struct {
 }
 
 func (t testOrigin) owned() bool       { return t.ctx.Err() == nil }
+func (t testOrigin) releasing() bool   { return false }
 func (t testOrigin) token() int64      { return t.fence }
 func (t testOrigin) hold() func(error) { return t.done }
 

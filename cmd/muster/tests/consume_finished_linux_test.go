@@ -4,6 +4,7 @@ package tests
 
 import (
 	"bufio"
+	"bytes"
 	"fmt"
 	"io"
 	"os"
@@ -11,8 +12,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/muster-io/muster/registry"
 )
@@ -221,6 +224,79 @@ func TestPipeCommitsAllForAReaderThatStays(t *testing.T) {
 				g.wantCommitted(int64(step.total))
 			}
 		})
+	}
+}
+
+// readChunks takes all that the pipe has, as a loader does, and passes the number of its lines to work.
+func readChunks(r io.Reader, work func(lines int)) {
+	chunk := make([]byte, 1<<20)
+	for {
+		n, err := r.Read(chunk)
+		if err != nil {
+			return
+		}
+		work(bytes.Count(chunk[:n], []byte("\n")))
+	}
+}
+
+// insertTime is the fixed cost of a loader. No assertion depends on how long it really takes.
+const insertTime = 20 * time.Millisecond
+
+func TestPipeGivesAReaderByChunksManyRecordsAtATime(t *testing.T) {
+	const records = 20_000
+	for _, output := range []string{"pipe", "socket"} {
+		t.Run(output, func(t *testing.T) {
+			g := newExecGroup(t, 1, numberLines(records, 50))
+			m, r := g.consumeInto(output, "-e")
+			reads := 0
+			readChunks(r, func(int) {
+				if reads++; reads > records/50 {
+					t.Fatalf("%d reads have not brought %d records", reads, records)
+				}
+				time.Sleep(insertTime)
+			})
+			m.finish()
+			g.wantCommitted(records)
+		})
+	}
+}
+
+// The member cannot know whether the reader has finished its last read, so that read must have only one record.
+func TestPipeEndsAStopWithOneRecord(t *testing.T) {
+	g := newExecGroup(t, 1, numberLines(200_000, 10))
+	m, r := g.consumeInto("pipe", "")
+	var total, last int
+	stopped := false
+	readChunks(r, func(lines int) {
+		total, last = total+lines, lines
+		if !stopped && total > 20_000 {
+			stopped = true
+			m.signal(syscall.SIGTERM)
+		}
+	})
+	m.finish()
+	if last != 1 {
+		t.Errorf("the last read has %d records", last)
+	}
+	g.wantCommitted(int64(total))
+}
+
+func TestPipeLeavesItsQueueToTheNextOwner(t *testing.T) {
+	g := newExecGroup(t, 1, numberLines(100, 1))
+	first, r := g.consumeInto("pipe", "--id b")
+	readUntil(t, r, 1)
+	second := g.consumeWith(func(*exec.Cmd) {}, "--id a")
+	first.awaitText("unfinished work delays the release")
+	got := 1
+	var reader sync.WaitGroup
+	reader.Go(func() { readChunks(r, func(lines int) { got += lines }) })
+	second.awaitText("100\n")
+	first.signal(syscall.SIGTERM)
+	first.finish()
+	reader.Wait()
+	second.signal(syscall.SIGTERM)
+	if rest := len(second.finish()); got > 2 || got+rest != 100 {
+		t.Errorf("the first owner has printed %d records, and the second %d", got, rest)
 	}
 }
 

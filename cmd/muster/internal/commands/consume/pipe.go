@@ -12,6 +12,7 @@ import (
 	"github.com/muster-io/muster/internal/base/outflow"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/rebalance/consumer"
+	"github.com/muster-io/muster/rebalance/membership"
 )
 
 // A reader may fill its buffer with all that a pipe has, and die at the first record. So the records of a group go into
@@ -21,11 +22,15 @@ import (
 const (
 	// lastRoundWait is how long the reader must outlive a round that no other follows.
 	lastRoundWait = 500 * time.Millisecond
-	// promptRound is how long the reader should need for a round. Rounds begin with one record, and grow while the reader
-	// is faster than that. So a slow reader delays a hand-over by a few records, and its death repeats as few.
-	promptRound = 5 * time.Millisecond
-	// A round ends at this many records, or at this many bytes of keys and values.
-	maxRoundRecords, maxRoundBytes = 1024, 256 << 10
+	// readerLook is how often a wait checks that the reader is still there.
+	readerLook = lastRoundWait / 10
+	// A round ends at this many bytes of output, which fill a pipe four times, so that few reads are short. It ends at
+	// this many records too, because each takes memory beyond its bytes.
+	maxRoundBytes, maxRoundRecords = 256 << 10, 32 << 10
+	// heldBytes lets the consumer hold three rounds of one partition: the reader's, the pipe's and the queue's.
+	heldBytes = 16 << 20
+	// maxFillWait is the longest that a round waits for further records while the reader is at work.
+	maxFillWait = 50 * time.Millisecond
 	// readerPatience is how long a round waits for the reader before the log says so.
 	readerPatience = 30 * time.Second
 	// atomicWrite is PIPE_BUF. Up to that size, no other writer's text, such as the log's, can land within a write.
@@ -45,24 +50,29 @@ type pipeFeeder struct {
 	*recordPrinter
 	pipe     *outflow.Pipe
 	stopping <-chan struct{} // closed when the consumer is to leave
-	queued   chan struct{}   // has a token after a record has entered the queue
+	queued   chan struct{}   // has a token after the queue has got its first record, or has become full
 
 	queueMu    sync.Mutex
 	room       sync.Cond // tells the handlers that the queue has shrunk, or is closed
 	queue      []heldRecord
 	queueBytes int
 	roundSize  int // in records
+	roundBytes int // of keys and values, which make maxRoundBytes of output
 	closed     bool
 
 	// Only feed uses these.
+	pace       pace
 	taken      []heldRecord // the last round that the reader has taken, unless that is finished
+	takenSize  int          // that round's size; taken may also have later records without any text
 	takenAt    time.Time
-	warning    *time.Timer // runs while a round waits for the reader
-	unfinished int         // records that were printed to a reader that has left without finishing them
+	takenAfter time.Duration // the time since the take before
+	idled      bool          // the queue has been empty since the last take
+	warning    *time.Timer   // runs while a round waits for the reader
+	unfinished int           // records that were printed to a reader that has left without finishing them
 }
 
 func newPipeFeeder(ctx context.Context, p *recordPrinter, pipe *outflow.Pipe, log *slog.Logger) *pipeFeeder {
-	f := &pipeFeeder{recordPrinter: p, pipe: pipe, stopping: ctx.Done(), queued: make(chan struct{}, 1), roundSize: 1}
+	f := &pipeFeeder{recordPrinter: p, pipe: pipe, stopping: ctx.Done(), queued: make(chan struct{}, 1), roundSize: 1, roundBytes: maxRoundBytes}
 	f.room.L = &f.queueMu
 	f.warning = time.AfterFunc(readerPatience, func() {
 		log.Warn("the reader of stdout takes no records; the member waits for it, and keeps its partitions", "for", readerPatience)
@@ -71,11 +81,17 @@ func newPipeFeeder(ctx context.Context, p *recordPrinter, pipe *outflow.Pipe, lo
 	return f
 }
 
-// enqueue is the consumer's handler. It waits while the queue has a round and one more record.
+// isFull reports whether the queue has a round and one more record. queueMu must be held.
+func (f *pipeFeeder) isFull() bool {
+	n := len(f.queue)
+	return n > f.roundSize || n > 1 && f.queueBytes-f.queue[n-1].size() >= f.roundBytes
+}
+
+// enqueue is the consumer's handler. It waits while the queue is full.
 func (f *pipeFeeder) enqueue(_ context.Context, r *consumer.Record) error {
 	f.queueMu.Lock()
 	defer f.queueMu.Unlock()
-	for !f.closed && len(f.queue) > 1 && (len(f.queue) > f.roundSize || f.queueBytes > maxRoundBytes) {
+	for !f.closed && f.isFull() {
 		f.room.Wait()
 	}
 	if f.closed {
@@ -84,7 +100,7 @@ func (f *pipeFeeder) enqueue(_ context.Context, r *consumer.Record) error {
 	h := heldRecord{r, r.Hold()}
 	f.queue = append(f.queue, h)
 	f.queueBytes += h.size()
-	if len(f.queue) == 1 {
+	if len(f.queue) == 1 || f.isFull() {
 		pause.Signal(f.queued)
 	}
 	return nil
@@ -101,7 +117,9 @@ func (f *pipeFeeder) feed(ctx context.Context) {
 	f.queueMu.Unlock()
 	f.stop()
 	endRecords(rest, consumer.ErrStop)
-	if err == nil {
+	// A stop finds no record for the proof if that record's partition is lost.
+	lacksProof := f.left > 0 && f.awaitsProof()
+	if err == nil && !lacksProof {
 		f.awaitOutlived(nil)
 	}
 	f.unfinished += len(f.taken)
@@ -114,17 +132,17 @@ var errReaderLeft = consumer.ErrStop
 // printRounds returns nil at a stop, or when -c allows no more.
 func (f *pipeFeeder) printRounds(ctx context.Context) error {
 	for f.left > 0 {
-		select {
-		case <-f.stopping:
-			return nil
-		default:
-		}
-		round := f.nextRound()
+		f.awaitRound()
+		stops := f.isStopping()
+		round := f.nextRound(stops)
+		f.idled = f.idled || len(round) == 0
 		switch {
 		case len(round) > 0:
 			if err := f.printRound(ctx, round); err != nil {
 				return err
 			}
+		case stops:
+			return nil
 		case len(f.taken) > 0:
 			if !f.awaitOutlived(f.queued) {
 				return errReaderLeft
@@ -139,24 +157,84 @@ func (f *pipeFeeder) printRounds(ctx context.Context) error {
 	return nil
 }
 
-// nextRound takes records from the queue. It leaves the last one, unless that is the only one.
-func (f *pipeFeeder) nextRound() []heldRecord {
+func (f *pipeFeeder) isStopping() bool {
+	select {
+	case <-f.stopping:
+		return true
+	default:
+		return false
+	}
+}
+
+// awaitsProof reports whether the reader has taken several records, which only its return for a further one may finish.
+func (f *pipeFeeder) awaitsProof() bool { return len(f.taken) > 0 && f.takenSize > 1 }
+
+// awaitRound waits until the next round is due. While the reader is probably still at work, it also lets the
+// handlers fill a queue whose limit has just grown.
+func (f *pipeFeeder) awaitRound() {
+	size, delay := f.pace.nextRound()
+	for !f.isStopping() {
+		f.queueMu.Lock()
+		f.roundSize = size
+		wait := delay
+		if !f.isFull() {
+			wait = max(delay, min(f.takenAfter/4, maxFillWait))
+			f.room.Broadcast()
+		}
+		isEmpty := len(f.queue) == 0
+		f.queueMu.Unlock()
+		if wait -= time.Since(f.takenAt); wait <= 0 || isEmpty {
+			return
+		}
+		f.awaitMore(f.queued, min(wait, readerLook))
+		if outflow.ReaderLeft(f.out) {
+			return
+		}
+	}
+}
+
+// nextRound takes records from the queue. It leaves the last one, unless that is the only one. At a stop or a
+// handoff, the reader gets only the one record that finishes a round of several, and the next owner gets the others.
+func (f *pipeFeeder) nextRound(stops bool) []heldRecord {
 	f.queueMu.Lock()
 	defer f.queueMu.Unlock()
+	defer f.room.Broadcast()
+	stay := make([]heldRecord, 0, cap(f.queue))
+	var leave []heldRecord
+	for _, h := range f.queue {
+		if stops || h.Releasing() {
+			leave = append(leave, h)
+		} else {
+			stay = append(stay, h)
+		}
+	}
+	switch {
+	case len(stay) == 0 && len(leave) > 0 && f.awaitsProof():
+		return f.dequeue(1)
+	case stops:
+		return nil
+	}
+	f.queue = stay
+	for _, h := range leave {
+		f.queueBytes -= h.size()
+		h.done(membership.ErrNotStarted)
+	}
 	atHand := int(min(int64(len(f.queue)), f.left))
-	n := min(atHand, max(atHand-1, 1), f.roundSize)
+	return f.dequeue(min(atHand, max(atHand-1, 1), f.roundSize))
+}
+
+// dequeue removes the first n records from the queue. queueMu must be held.
+func (f *pipeFeeder) dequeue(n int) []heldRecord {
 	round := slices.Clone(f.queue[:n])
 	f.queue = slices.Delete(f.queue, 0, n)
 	for _, h := range round {
 		f.queueBytes -= h.size()
 	}
-	f.room.Broadcast()
 	return round
 }
 
 // printRound writes a round, and waits until the reader has taken it. After an error, the round's records are ended.
 func (f *pipeFeeder) printRound(ctx context.Context, round []heldRecord) error {
-	began := time.Now()
 	f.Writing.Store(true)
 	f.warning.Reset(readerPatience)
 	printed, bytes, err := f.writeRound(round)
@@ -173,8 +251,6 @@ func (f *pipeFeeder) printRound(ctx context.Context, round []heldRecord) error {
 		return nil
 	case unread > 0:
 		err = errReaderLeft
-	default:
-		f.resizeRounds(time.Since(began))
 	}
 	if cameBack := unread < bytes; cameBack {
 		endRecords(f.taken, nil)
@@ -185,7 +261,7 @@ func (f *pipeFeeder) printRound(ctx context.Context, round []heldRecord) error {
 		endRecords(round, err)
 		return err
 	}
-	f.taken, f.takenAt = printed, time.Now()
+	f.noteTake(printed, bytes)
 	return nil
 }
 
@@ -236,22 +312,29 @@ func (f *pipeFeeder) writeRound(round []heldRecord) (printed []heldRecord, bytes
 	return printed, bytes, err
 }
 
-// resizeRounds follows the reader's pace. A round has waited while the reader was at work on the round before.
-func (f *pipeFeeder) resizeRounds(waited time.Duration) {
+// noteTake records that the reader has taken a round with that many bytes of output.
+func (f *pipeFeeder) noteTake(round []heldRecord, bytes int) {
+	if f.takenSize > 0 {
+		f.takenAfter = time.Since(f.takenAt)
+		f.pace.observe(f.takenSize, len(round), f.takenAfter, f.idled)
+	}
+	f.taken, f.takenSize = round, len(round)
+	f.takenAt = time.Now()
+	f.idled = false
+
+	// A format may print much more than the keys and values, or much less.
+	held := 0
+	for _, h := range round {
+		held += h.size()
+	}
 	f.queueMu.Lock()
 	defer f.queueMu.Unlock()
-	switch worked := len(f.taken); {
-	case waited > promptRound:
-		f.roundSize = max(min(f.roundSize, int(time.Duration(worked)*promptRound/waited)), 1)
-	case time.Since(f.takenAt) < promptRound:
-		f.roundSize = min(max(f.roundSize, 2*worked), maxRoundRecords)
-	}
+	f.roundBytes = int(min(maxRoundBytes*float64(max(held, len(round)))/float64(bytes), heldBytes/4))
 }
 
 // awaitOutlived finishes the taken round when the reader has outlived it, unless more has a token before that.
 // It returns false if the reader has left.
 func (f *pipeFeeder) awaitOutlived(more <-chan struct{}) bool {
-	const look = lastRoundWait / 10
 	for len(f.taken) > 0 {
 		rest := lastRoundWait - time.Since(f.takenAt)
 		switch {
@@ -262,7 +345,7 @@ func (f *pipeFeeder) awaitOutlived(more <-chan struct{}) bool {
 			f.taken = nil
 			return true
 		}
-		if f.awaitMore(more, min(rest, look)) {
+		if f.awaitMore(more, min(rest, readerLook)) {
 			return true
 		}
 	}

@@ -1,6 +1,7 @@
 package consume
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -83,6 +84,7 @@ func newPrintingConsumer(ctx context.Context, c *cli.Command, cfg consumer.Confi
 
 // newPipeConsumer is newPrintingConsumer for a member of a group whose stdout is a pipe.
 func newPipeConsumer(ctx context.Context, c *cli.Command, cfg consumer.Config, f *pipeFeeder) (*consumer.Consumer, func() error, error) {
+	cfg.MaxBufferedBytes = cmp.Or(cfg.MaxBufferedBytes, heldBytes)
 	cons, err := consumer.New(cfg, f.enqueue)
 	return cons, func() error {
 		// A stop does not end the wait for a round that is in the pipe, because the reader may still finish it.
