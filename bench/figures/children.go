@@ -31,10 +31,7 @@ func (b *bench) measureExec(ctx context.Context) error {
 		return err
 	}
 	defer d.Kill()
-	if err := d.createTopic(ctx, "lines", 1); err != nil {
-		return err
-	}
-	if _, err := b.capture(ctx, readLimit, "produce", inShell(fmt.Sprintf(`seq -f %%0200.0f %d | "$@"`, records), d.client("produce", "lines"))...); err != nil {
+	if err := d.fillLines(ctx, "lines", 200, records); err != nil {
 		return err
 	}
 	ways := []struct{ name, script string }{
@@ -80,11 +77,7 @@ func (b *bench) measurePipe(ctx context.Context) error {
 	defer d.Kill()
 	for _, load := range []struct{ bytes, records int }{{200, 300_000}, {5000, 30_000}, {100_000, 2000}} {
 		topic := fmt.Sprint("lines-", load.bytes)
-		if err := d.createTopic(ctx, topic, 1); err != nil {
-			return err
-		}
-		fill := fmt.Sprintf(`seq -f %%0%d.0f %d | "$@"`, load.bytes, load.records)
-		if _, err := b.capture(ctx, readLimit, "produce", inShell(fill, d.client("produce", topic))...); err != nil {
+		if err := d.fillLines(ctx, topic, load.bytes, load.records); err != nil {
 			return err
 		}
 		name := fmt.Sprintf("CPU for %d records of %d B", load.records, load.bytes)

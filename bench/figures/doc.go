@@ -32,6 +32,7 @@
 //	disk.go        what the disk takes without a server
 //	topics.go      the topics of both servers for that
 //	children.go    the rate of muster consume --exec, the CPU of a pipe, and the transactions of checkpoints
+//	pipe_readers.go  readers of its pipe: by chunks beside Muster 0.9, by lines, and one that slows down
 //	consumer.go    the processor time of Muster's Go consumer beside a franz-go group
 //	consumer_backlog.go  its memory with a backlog
 //	consumer_turns.go  how a slow handler serves 200 partitions with a backlog

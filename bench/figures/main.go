@@ -82,6 +82,7 @@ var sections = []part{
 	{"consumer", (*bench).measureConsumer},
 	{"exec", (*bench).measureExec},
 	{"pipe", (*bench).measurePipe},
+	{"readers", (*bench).measurePipeReaders},
 	{"checkpoints", (*bench).measureCheckpoints},
 	{"backlog", (*bench).measureBacklog},
 	{"turns", (*bench).measureTurns},
@@ -113,11 +114,11 @@ func parseFlags() (o options, err error) {
 		parts = append(parts, p.name)
 	}
 	flag.StringVar(&o.binary, "binary", "", "measure this `FILE` in place of one built from the repository")
-	flag.StringVar(&o.baseline, "baseline", "", "compare with the muster program in this `FILE`, in the sections takeover, commits, produce, baseline, zookeeper, cutover, scale, lag and growth")
+	flag.StringVar(&o.baseline, "baseline", "", "compare with the muster program in this `FILE`, in the sections takeover, commits, produce, pipe, readers, baseline, zookeeper, cutover, scale, lag and growth")
 	flag.StringVar(&o.baselineSource, "baseline-source", "", "the source of -baseline is in this `DIR`; the sections takeover, backlog, turns and scale build its members")
 	flag.StringVar(&o.only, "only", "", "`LIST` of sections, comma-separated, out of "+strings.Join(names, ", "))
 	flag.BoolVar(&o.json, "json", false, "print JSON in place of a table")
-	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, groups, compact, zookeeper, produce, consumer, exec, pipe, checkpoints, baseline, behind and cutover, and of the part wide")
+	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, groups, compact, zookeeper, produce, consumer, exec, pipe, readers, checkpoints, baseline, behind and cutover, and of the part wide")
 	flag.IntVar(&o.stops, "stops", 12, "consumers ended by SIGTERM, with each strategy; also the crashes of each kind in section agents, and the noticed ones of the part peers")
 	flag.IntVar(&o.kills, "kills", 6, "consumers ended by SIGKILL, with each strategy, with a daemon that notices and without; also those of Kafka 0.8.2.2 and of franz-go")
 	flag.IntVar(&o.groups, "groups", 100_000, "groups of one member in section groups, 100 on each connection")

@@ -25,13 +25,14 @@ const (
 // process is a child with its stderr in a file.
 type process struct{ *rig.Process }
 
-// spec says how a child is run. Without stdin or lines, it gets /dev/null.
+// spec says how a child is run. Without stdin, stdout or lines, it gets /dev/null.
 type spec struct {
-	name  string
-	args  []string
-	env   []string // besides childEnv
-	stdin *os.File
-	lines func(line string, at time.Time) // is given stdout line by line
+	name   string
+	args   []string
+	env    []string // besides childEnv
+	stdin  *os.File
+	stdout *os.File
+	lines  func(line string, at time.Time) // is given stdout line by line
 }
 
 var processNumber atomic.Int64
@@ -42,6 +43,9 @@ func (b *bench) start(s spec) (*process, error) {
 	cmd.Env = append(childEnv(), s.env...)
 	if s.stdin != nil {
 		cmd.Stdin = s.stdin
+	}
+	if s.stdout != nil {
+		cmd.Stdout = s.stdout
 	}
 	if s.lines != nil {
 		cmd.Stdout = &lineWriter{each: s.lines}
