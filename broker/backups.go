@@ -15,7 +15,7 @@ const minBackupInterval, maxBackupInterval = time.Second, 365 * 24 * time.Hour
 func (c *Config) backupSettings() []Setting {
 	return []Setting{
 		{Flag: "backup-interval", field: &c.BackupInterval, Default: time.Hour, validate: c.checkBackupInterval,
-			Help: "time between the backups of the embedded etcd's registry; 0 turns them off"},
+			Help: "time between the backups of the registry; 0 turns them off"},
 		{Flag: "backup-keep", field: &c.BackupKeep, Default: 24, min: 1, max: 10_000,
 			Help: "number of backups to keep, as far as they fit into a tenth of the disk"},
 		{Flag: "backup-dir", field: &c.BackupDir, Default: "", DefaultText: "backups in --data-dir", validate: c.checkBackupDir,
@@ -54,13 +54,9 @@ func (c *Config) checkBackupDir() error {
 // assembleBackups creates the part even if backups are off, so that its metrics say so.
 func (d *Daemon) assembleBackups() {
 	cfg := &d.cfg
-	interval := cfg.BackupInterval
-	if len(cfg.Etcd.Endpoints) > 0 {
-		interval = 0
-	}
 	d.backups = backups.New(backups.Options{
 		BrokerID: cfg.ID, Root: cfg.Root, Dir: cmp.Or(cfg.BackupDir, filepath.Join(cfg.DataDir, "backups")),
-		Interval: interval, Keep: cfg.BackupKeep, FirstUsed: d.dir.FirstUsed(),
+		Interval: cfg.BackupInterval, Keep: cfg.BackupKeep, FirstUsed: d.dir.FirstUsed(),
 		Stat: d.statDisk, Metrics: d.metrics, Logger: d.log,
 	})
 }

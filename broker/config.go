@@ -127,8 +127,7 @@ type Config struct {
 	// TLS, from clients and for Kafka.
 	Insecure bool
 
-	// BackupInterval is --backup-interval: how often a daemon with an embedded etcd backs up the
-	// registry. Zero means never.
+	// BackupInterval is --backup-interval: how often the daemon backs up the registry. Zero means never.
 	BackupInterval time.Duration
 	BackupKeep     int    // --backup-keep
 	BackupDir      string // --backup-dir; empty means "backups" in DataDir

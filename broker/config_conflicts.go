@@ -50,9 +50,6 @@ func (c *Config) conflicts() (list []string) {
 			add("--listener-advertise sends the clients of %s to their own machine, but its --listener is at %s", l.name, l.listen.host)
 		}
 	}
-	if c.BackupDir != "" && len(c.Etcd.Endpoints) > 0 {
-		add("--backup-dir has no effect with --etcd-external: run muster registry backup yourself")
-	}
 	return list
 }
 

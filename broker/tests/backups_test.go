@@ -7,14 +7,17 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
+	"github.com/muster-io/muster/internal/testkit/etcdtest"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // awaitBackup returns the name of a backup of the daemon that matches the pattern.
@@ -64,15 +67,34 @@ func TestRecoversFromItsOwnBackup(t *testing.T) {
 	}
 }
 
-func TestBackupsNeedAnIntervalAndAnEmbeddedEtcd(t *testing.T) {
+func TestIntervalOfZeroTurnsBackupsOff(t *testing.T) {
 	t.Parallel()
-	zero := daemontest.Start(t, withHTTP(t, func(c *broker.Config) { c.BackupInterval = 0 }))
-	external := daemontest.Start(t, withHTTP(t, func(c *broker.Config) {
-		c.ID, c.Etcd.Endpoints, c.BackupInterval = 2, zero.EtcdEndpoints(), time.Second
-	}))
-	for _, d := range []*broker.Daemon{zero, external} {
-		if _, scrape := get(t, d.HTTPAddress(), "/metrics", ""); !strings.Contains(scrape, "\nmuster_backup_interval_seconds 0\n") {
-			t.Errorf("%s has backups on", d.Address())
+	d := daemontest.Start(t, withHTTP(t, func(c *broker.Config) { c.BackupInterval = 0 }))
+	if _, scrape := get(t, d.HTTPAddress(), "/metrics", ""); !strings.Contains(scrape, "\nmuster_backup_interval_seconds 0\n") {
+		t.Errorf("%s has backups on", d.Address())
+	}
+}
+
+// The daemon's user has a role for its root only, and shares that root with another program.
+func TestBacksUpAnExternalEtcd(t *testing.T) {
+	t.Parallel()
+	external := etcdclient.Options{Endpoints: []string{etcdtest.StartWithRole(t)}, User: "worker", Password: "worker"}
+	st, err := etcdclient.Open(t.Context(), external)
+	must(t, err)
+	defer st.Close()
+	const foreign, offset = "/registry/secrets/db", "/consumers/shop/offsets/orders/1-0"
+	put(t, st, foreign, "secret")
+	put(t, st, offset, "42")
+	cfg := config(t)
+	cfg.Etcd, cfg.ExplicitRoot, cfg.BackupInterval = external, true, time.Second
+	daemontest.Start(t, cfg)
+	saved, err := os.ReadFile(awaitBackup(t, cfg, "*.backup"))
+	must(t, err)
+	_, kvs, err := registry.ReadBackup("", bytes.NewReader(saved))
+	must(t, err)
+	for key, want := range map[string]bool{foreign: false, offset: true} {
+		if has := slices.ContainsFunc(kvs, func(kv registry.KV) bool { return kv.Key == key }); has != want {
+			t.Errorf("the backup has %s: %t", key, has)
 		}
 	}
 }
