@@ -72,6 +72,10 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 	if err := checkAdmitted(o); err != nil {
 		return nil, err
 	}
+	gap, err := checkFiles(o)
+	if err != nil {
+		return nil, err
+	}
 	core := newLogCore(o.Logger)
 	core.starting.Store(true) // what goes wrong now is returned, and to be said once
 	room := room{dir: o.Dir, reserve: o.Reserve}
@@ -80,7 +84,7 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 	s := &Server{log: core, Endpoint: ownEndpoint(cfg), listens: cfg.ListenClientUrls[0].Host, connections: connections{Core: zapcore.NewNopCore()}}
 	s.expiry.Core = zapcore.NewNopCore()
 	s.started, s.reads.wanted = make(chan struct{}), make(chan struct{}, 1)
-	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.New(zapcore.NewTee(core, room.hook(), raftLog.hook(), &s.expiry, &s.connections, newHandshakeLog(core.log)), zap.WithFatalHook(core), zap.WithPanicHook(knownPanics{core.log, o.Dir})))
+	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.New(zapcore.NewTee(core, room.hook(), raftLog.hook(), &s.expiry, &s.connections, newHandshakeLog(core.log)), zap.WithFatalHook(core), zap.WithPanicHook(knownPanics{core.log, o.Dir, gap})))
 	// With fixed windows gRPC does not measure the connection, which costs a ping for each request.
 	cfg.GRPCAdditionalServerOptions = []grpc.ServerOption{grpc.StaticStreamWindowSize(1 << 20), grpc.StaticConnWindowSize(4 << 20)}
 	if s.files, err = o.copyTLS(cfg); err != nil {
@@ -141,7 +145,7 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 			core.log.Warn("--etcd-initial-cluster differs from the stored members in other entries than this node's, which are ignored; see muster cluster members",
 				"initial_cluster", o.InitialCluster, "members", differs)
 		}
-		err = s.awaitReady(ctx, o)
+		err = s.awaitReady(ctx, o, gap)
 	}
 	if err == nil {
 		s.announceAddress(ctx, o, cfg)
@@ -234,7 +238,7 @@ const replayPoll = 2 * time.Millisecond
 // waitSaid is how often a wait for the other members is said.
 const waitSaid = 5 * time.Second
 
-func (s *Server) awaitReady(ctx context.Context, o ServerOptions) error {
+func (s *Server) awaitReady(ctx context.Context, o ServerOptions, gap *logGap) error {
 	said := time.NewTicker(waitSaid)
 	defer said.Stop()
 	began := time.Now()
@@ -242,7 +246,7 @@ func (s *Server) awaitReady(ctx context.Context, o ServerOptions) error {
 	for {
 		select {
 		case <-s.etcd.Server.ReadyNotify():
-			return nil
+			return s.checkGap(gap)
 		case err := <-s.etcd.Err():
 			return fmt.Errorf("start embedded etcd: %w; %s", err, advice)
 		case <-s.etcd.Server.StopNotify():
@@ -253,6 +257,11 @@ func (s *Server) awaitReady(ctx context.Context, o ServerOptions) error {
 			}
 			return fmt.Errorf("start embedded etcd: %w", ctx.Err())
 		case <-said.C:
+			if s.IsLeader() {
+				if err := s.checkGap(gap); err != nil {
+					return err
+				}
+			}
 			if s.Alone() || s.etcd.Server.Leader() != 0 {
 				s.log.log.Warn("etcd is slow to start; if that lasts, check this node's processors and disk", "for", time.Since(began).Round(time.Second))
 				continue
@@ -288,12 +297,15 @@ func (s *Server) Stopped() <-chan struct{} { return s.etcd.Server.StoppingNotify
 type knownPanics struct {
 	log *slog.Logger
 	dir string
+	gap *logGap
 }
 
 func (k knownPanics) OnWrite(e *zapcore.CheckedEntry, _ []zapcore.Field) {
 	switch {
+	case strings.HasPrefix(e.Message, commitBeyondLog) && k.gap != nil:
+		k.log.Error(k.gap.damage.Error())
 	case strings.HasPrefix(e.Message, commitBeyondLog):
-		k.log.Error("this etcd data is not what the cluster knows of this member: it is an old copy, or that of another node or cluster; "+
+		k.log.Error("this etcd data is not what the cluster knows of this member: it is cut short, an old copy, or that of another node or cluster; "+
 			"check that the node has its own folder and disk, or else move the directory away and start again", "dir", k.dir)
 	case strings.HasPrefix(e.Message, notAMember):
 		k.log.Error("the cluster has removed this member of etcd; to join again, move the directory away", "dir", k.dir)

@@ -18,3 +18,6 @@ func OpenAsTool(ctx context.Context, o etcdclient.Options) (*etcdclient.Store, e
 	o.DialTimeout = cmp.Or(o.DialTimeout, etcdclient.BriefDialTimeout)
 	return etcdclient.Open(ctx, o)
 }
+
+// MemberID returns the id of a server in its cluster.
+func MemberID(s *Server) uint64 { return uint64(s.etcd.Server.MemberID()) }

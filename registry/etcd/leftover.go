@@ -43,6 +43,9 @@ func (a *admission) checkLeftover(known bool) error {
 	case founding.Misplaced:
 		return fmt.Errorf("the etcd data in %s belong to member %s, and the settings to %s: correct the settings, or rename %s", a.o.Dir, owner.Name, a.o.Name, datadir.ToMemberDir(a.o.Dir))
 	case founding.Restored:
+		if _, err := checkFiles(a.o); err != nil {
+			return err
+		}
 		a.origin.Cluster = cluster.String()
 		a.origin.Revision, err = storedRevision(a.o.Dir)
 	}

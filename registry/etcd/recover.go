@@ -92,6 +92,15 @@ func Recover(ctx context.Context, o ServerOptions, r Recovery) (result Recovered
 		return Recovered{}, err
 	}
 	unused := marked(o.Dir, markRecovered) && savedID(o.Dir) == "" // no member has run since a recovery
+	if replaced := unused && r.Keys != nil; !replaced {
+		gap, err := checkFiles(o)
+		if gap != nil { // no leader will fill it
+			err = gap.damage
+		}
+		if err != nil {
+			return Recovered{}, err
+		}
+	}
 	switch {
 	case had && r.Keys != nil && !unused:
 		return Recovered{}, fmt.Errorf("%s has etcd data: to recover from it, leave out --backup; to replace it by the backup, rename %s first, on every node", o.Dir, datadir.ToMemberDir(o.Dir))

@@ -215,7 +215,7 @@ func TestServerRefusesOtherData(t *testing.T) {
 	if err := os.WriteFile(wals[0], data, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	refuses("damaged write-ahead log", o, o.Dir, "start embedded etcd")
+	refuses("damaged write-ahead log", o, o.Dir, "is damaged")
 }
 
 // certificates makes an authority and one certificate signed by it, for every use and
