@@ -281,6 +281,27 @@ func TestPipeEndsAStopWithOneRecord(t *testing.T) {
 	g.wantCommitted(int64(total))
 }
 
+func TestPipeCutsARoundShortAtAStop(t *testing.T) {
+	const lineBytes, pipeBytes = 100, 64 << 10
+	g := newExecGroup(t, 1, numberLines(50_000, lineBytes-1))
+	m, r := g.consumeInto("pipe", "")
+	chunk := make([]byte, pipeBytes)
+	for read := 0; read < 2<<20; {
+		n, err := r.Read(chunk)
+		if err != nil {
+			t.Fatal(err)
+		}
+		read += n
+	}
+	m.signal(syscall.SIGTERM)
+	m.awaitText("leaving the group")
+	rest, _ := io.ReadAll(r) // the member's status shows a failure
+	m.finish()
+	if most := max(pipeBytes, 16*os.Getpagesize()) + 3*4096; len(rest) > most {
+		t.Errorf("%d bytes have followed the stop, want at most %d", len(rest), most)
+	}
+}
+
 func TestPipeLeavesItsQueueToTheNextOwner(t *testing.T) {
 	g := newExecGroup(t, 1, numberLines(100, 1))
 	first, r := g.consumeInto("pipe", "--id b")

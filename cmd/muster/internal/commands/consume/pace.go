@@ -9,7 +9,7 @@ import "time"
 const (
 	// roundTime is how long a reader without a fixed cost should need for a round. A handoff waits for two rounds
 	// and lastRoundWait.
-	roundTime = 200 * time.Millisecond
+	roundTime = 150 * time.Millisecond
 	// The records of a round may take fixedShare times as long as the reader's fixed cost.
 	fixedShare = 4
 	// maxGrowth limits the harm if a reader has only seemed to have no cost for each record.

@@ -45,6 +45,13 @@ type heldRecord struct {
 
 func (h heldRecord) size() int { return len(h.Key) + len(h.Value) }
 
+func sizeOf(list []heldRecord) (bytes int) {
+	for _, h := range list {
+		bytes += h.size()
+	}
+	return bytes
+}
+
 // A pipeFeeder prints records to a pipe, and finishes each when the reader has. Only feed uses the printer's fields.
 type pipeFeeder struct {
 	*recordPrinter
@@ -215,21 +222,22 @@ func (f *pipeFeeder) nextRound(stops bool) []heldRecord {
 		return nil
 	}
 	f.queue = stay
-	for _, h := range leave {
-		f.queueBytes -= h.size()
-		h.done(membership.ErrNotStarted)
-	}
+	f.queueBytes -= sizeOf(leave)
+	endRecords(leave, membership.ErrNotStarted)
 	atHand := int(min(int64(len(f.queue)), f.left))
-	return f.dequeue(min(atHand, max(atHand-1, 1), f.roundSize))
+	most := min(atHand, max(atHand-1, 1), f.roundSize)
+	n := 0
+	for bytes := 0; n < most && (n == 0 || bytes < f.roundBytes); n++ {
+		bytes += f.queue[n].size()
+	}
+	return f.dequeue(n)
 }
 
 // dequeue removes the first n records from the queue. queueMu must be held.
 func (f *pipeFeeder) dequeue(n int) []heldRecord {
 	round := slices.Clone(f.queue[:n])
 	f.queue = slices.Delete(f.queue, 0, n)
-	for _, h := range round {
-		f.queueBytes -= h.size()
-	}
+	f.queueBytes -= sizeOf(round)
 	return round
 }
 
@@ -265,7 +273,16 @@ func (f *pipeFeeder) printRound(ctx context.Context, round []heldRecord) error {
 	return nil
 }
 
-// writeRound writes the records whose partitions are still owned, and ends the others.
+// putBack returns the rest of a round to the front of the queue.
+func (f *pipeFeeder) putBack(rest []heldRecord) {
+	f.queueMu.Lock()
+	defer f.queueMu.Unlock()
+	f.queue = slices.Concat(rest, f.queue)
+	f.queueBytes += sizeOf(rest)
+}
+
+// writeRound writes the records whose partitions are still owned, and ends the others. A stop or a handoff cuts the
+// round short, so that a reader that has slowed down need not finish more than the pipe holds.
 func (f *pipeFeeder) writeRound(round []heldRecord) (printed []heldRecord, bytes int, err error) {
 	text := f.line[:0]
 	write := func(n int) {
@@ -274,7 +291,11 @@ func (f *pipeFeeder) writeRound(round []heldRecord) (printed []heldRecord, bytes
 		text = slices.Delete(text, 0, n)
 	}
 	printed = make([]heldRecord, 0, len(round))
-	for _, h := range round {
+	for i, h := range round {
+		if i > 0 && (f.isStopping() || h.Releasing()) {
+			f.putBack(round[i:])
+			break
+		}
 		earlier := len(text)
 		text = f.format.Print(text, h.Record)
 		if len(text) > atomicWrite && earlier > 0 {
@@ -323,10 +344,7 @@ func (f *pipeFeeder) noteTake(round []heldRecord, bytes int) {
 	f.idled = false
 
 	// A format may print much more than the keys and values, or much less.
-	held := 0
-	for _, h := range round {
-		held += h.size()
-	}
+	held := sizeOf(round)
 	f.queueMu.Lock()
 	defer f.queueMu.Unlock()
 	f.roundBytes = int(min(maxRoundBytes*float64(max(held, len(round)))/float64(bytes), heldBytes/4))
