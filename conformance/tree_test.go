@@ -216,6 +216,7 @@ func (c *treeCheck) broker(id int, address string) (lease int64) {
 	}
 	c.record("/cluster/daemons/"+strconv.Itoa(id), false, map[string]any{"version": 1.0, "host": host, "port": float64(n), "knows_epoch_marks": true, "knows_topic_marks": true,
 		"confirms_access": true})
+	c.record("/cluster/opened_logs/"+strconv.Itoa(id), false, map[string]any{"version": 1.0, "revision": matches(decimalText)})
 	return c.record("/brokers/ids/"+strconv.Itoa(id), true, map[string]any{"version": 1.0, "host": host, "port": float64(n),
 		"jmx_port": -1.0, "timestamp": millis, "format": 5.0, "muster_version": matches(regexp.MustCompile(`^\S+$`))}).Lease
 }

@@ -209,7 +209,7 @@ func (d *directories) findStrays() error {
 // addStray indexes a directory in stray/. The caller holds mu.
 func (d *directories) addStray(base, dir string) {
 	d.strays[base] = append(d.strays[base], dir)
-	if !d.isOwn(dir) {
+	if _, own := d.readMark(dir); !own {
 		d.markForeign(dir)
 	}
 }

@@ -198,3 +198,17 @@ func TestOnlyTheLogsOfDeletedTopicsExpire(t *testing.T) {
 		}
 	}
 }
+
+// Without a revision, the log would expire after a snapshot of etcd from before the upgrade.
+func TestMarkOfMuster010GetsARevision(t *testing.T) {
+	d := newDirectories(t.TempDir(), slog.New(slog.DiscardHandler), ownCluster, nil)
+	d.known.To = 9
+	mark := filepath.Join(d.partition("t", 0), clusterFile)
+	if err := errors.Join(os.MkdirAll(filepath.Dir(mark), 0o700), os.WriteFile(mark, []byte("own\n"), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	d.markOwn("t", 0)
+	if got, err := os.ReadFile(mark); string(got) != "own 9\n" {
+		t.Errorf("the mark is %q, error %v", got, err)
+	}
+}

@@ -34,21 +34,23 @@ type Known struct {
 // markOwn records that this cluster serves a partition's log. It neither syncs nor reports a failure,
 // because a log without the mark is only kept longer, and each start tries again.
 func (d *directories) markOwn(topic string, number int32) {
-	if dir := d.partition(topic, number); !d.isOwn(dir) {
+	dir := d.partition(topic, number)
+	if revision, own := d.readMark(dir); !own || revision == 0 {
 		_ = os.WriteFile(filepath.Join(dir, clusterFile), fmt.Appendln(nil, d.clusterID(), d.known.To), 0o640)
 	}
 }
 
-// isOwn reports whether the log in dir was served with today's registry, and not with one that a restore has replaced.
-func (d *directories) isOwn(dir string) bool {
+// readMark returns the revision in the mark of the log in dir. own means that the log was served with today's
+// registry, and not with another cluster's or one that a restore has replaced.
+func (d *directories) readMark(dir string) (revision int64, own bool) {
 	data, err := os.ReadFile(filepath.Join(dir, clusterFile))
 	mark, isWhole := strings.CutSuffix(string(data), "\n")
 	cluster, number, _ := strings.Cut(mark, " ")
 	if err != nil || !isWhole || cluster != d.clusterID() {
-		return false
+		return 0, false
 	}
-	revision, err := strconv.ParseInt(cmp.Or(number, "0"), 10, 64)
-	return err == nil && d.known.From <= revision && revision <= d.known.To
+	revision, err = strconv.ParseInt(cmp.Or(number, "0"), 10, 64)
+	return revision, err == nil && d.known.From <= revision && revision <= d.known.To
 }
 
 // markForeign keeps a stray log for good, whatever becomes of the registry. The caller holds mu.

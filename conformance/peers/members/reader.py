@@ -60,7 +60,8 @@ def confluent_kafka(address: str, topic: str) -> Iterator[Record]:
 def pykafka(address: str, topic: str) -> Iterator[Record]:
     from pykafka import KafkaClient
 
-    consumer = KafkaClient(hosts=address).topics[topic].get_simple_consumer()
+    client = KafkaClient(hosts=address)  # its topics have only a weak reference to it
+    consumer = client.topics[topic].get_simple_consumer()
     try:
         for record in consumer:
             yield record.offset, record.partition_key, record.value
