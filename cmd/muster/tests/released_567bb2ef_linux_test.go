@@ -116,3 +116,24 @@ func TestReleasedClusterThatEnforces(t *testing.T) {
 	mustCall(t, 1, "topics list"+a.profile("worker"))
 	mustCall(t, 0, "registry doctor"+admin)
 }
+
+func TestReleasedGapIsNoLag(t *testing.T) {
+	a := release567bb2ef.unpack(t, "gaps", (*archived).writeGaps)
+	a.serveWith("--data-dir", filepath.Join(a.dir, "muster"))
+	for _, group := range []string{"registry", "topic"} {
+		a.await("groups describe -o json "+group, `"lag": 2,`)
+		if out := mustCall(t, 0, "offsets lag -o json "+group+" --etcd-endpoints "+a.etcd); strings.Contains(out, "99999") {
+			t.Errorf("the lag of group %s includes the gap:\n%s", group, out)
+		}
+	}
+}
+
+// The release has not noted which logs it has opened, so each missing one may have had records.
+func TestReleasedDataWithAMissingLog(t *testing.T) {
+	a := release567bb2ef.unpack(t, "epochs", (*archived).writeEpochs)
+	a.must(os.RemoveAll(filepath.Join(a.dir, "muster", "logs", "orders-0")))
+	a.serveWith("--data-dir", filepath.Join(a.dir, "muster"))
+	a.await("status", "has lost logs")
+	a.run("produce orders", "first\n")
+	a.run(`consume orders -e -f %o:%s`, "", "2000000000:first")
+}
