@@ -1,6 +1,9 @@
 package consume
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // A reader's time for a round is a fixed cost, such as that of one bulk insert, plus a cost for each record. Large rounds
 // spread the fixed cost, and small rounds keep a handoff short. Only the times of a single record and of several
@@ -24,6 +27,8 @@ type pace struct {
 	state  paceState
 	size   int           // of a round that is no trial; 0 until the first is known
 	single time.Duration // the reader's time for a round of one record
+	timed  time.Duration // the latest such time; single is the shorter of the latest two
+	fitted int           // how many records the latest time of any round allows
 	pair   time.Duration // the first of the two times that may belong to a pair
 	last   time.Duration // the latest time of any round
 	delay  time.Duration // the shorter of the latest two, so that one standstill of the reader causes no second
@@ -60,7 +65,10 @@ func (p *pace) observe(first, second int, took time.Duration, idled bool) {
 	took = max(took, time.Microsecond)
 	least, most := min(first, second), max(first, second)
 	// This many records fit into roundTime, whatever the reader's costs are.
-	safe := min(int(time.Duration(least)*roundTime/took), maxRoundRecords)
+	fits := min(int(time.Duration(least)*roundTime/took), maxRoundRecords)
+	// A take that is noticed late lengthens one time and shortens the next, so no single time lets the rounds grow.
+	safe := min(fits, p.fitted)
+	p.fitted = fits
 	switch {
 	case p.state == starting:
 		p.state = triesSingle
@@ -82,7 +90,8 @@ func (p *pace) observe(first, second int, took time.Duration, idled bool) {
 }
 
 func (p *pace) observeSingle(took time.Duration, safe int) {
-	p.single = took
+	p.single = min(took, cmp.Or(p.timed, took))
+	p.timed = took
 	p.delay = min(took, p.last)
 	p.rounds--
 	switch {
@@ -101,7 +110,7 @@ func (p *pace) observeSeveral(least, most int, took time.Duration) {
 	case 2*fitting <= min(most, p.size): // the reader has slowed down, and its fixed cost may be the cause
 		p.size, p.rounds = fitting, 0
 	case least > 1 && 2*most <= 3*least:
-		p.fit(least, took)
+		p.fit(least, max(took, p.last))
 	}
 	if p.rounds <= 0 {
 		p.state = triesSingle

@@ -25,7 +25,12 @@ type modelRound struct {
 }
 
 // feed passes a backlog to the reader, as a pipeFeeder does.
-func (r modelReader) feed(records, recordBytes int) (rounds []modelRound) {
+func (r modelReader) feed(records, recordBytes int) []modelRound {
+	return r.feedLate(records, recordBytes, -1, 0)
+}
+
+// feedLate is feed on a busy machine, which notices the take of one round late.
+func (r modelReader) feedLate(records, recordBytes, lateRound int, late time.Duration) (rounds []modelRound) {
 	var p pace
 	var last modelRound
 	for done := 0; done < records; {
@@ -40,6 +45,9 @@ func (r modelReader) feed(records, recordBytes int) (rounds []modelRound) {
 			round.finished += r.cost(done, complete)
 			read += n
 			done += complete
+		}
+		if len(rounds) == lateRound {
+			round.taken += late
 		}
 		if last.records > 0 {
 			p.observe(last.records, size, round.taken-last.taken, false)
@@ -112,6 +120,18 @@ func TestSteadyReaderByLinesDelaysAHandoffByASecondOrTwoRecords(t *testing.T) {
 						t.Errorf("a handoff can wait for %s, want at most %s", got, want)
 					}
 				})
+			}
+		}
+	}
+}
+
+func TestTakeThatIsNoticedLateCausesNoLongRound(t *testing.T) {
+	const cost = 20 * ms
+	reader := modelReader{pipeCapacity, func(_, records int) time.Duration { return time.Duration(records) * cost }}
+	for round := 4; round < 60; round++ {
+		for late := 5 * ms; late < 300*ms; late += 5 * ms {
+			if got := longestHandoff(reader.feedLate(3000, 50, round, late)); got > time.Second {
+				t.Fatalf("round %d, %s late: a handoff can wait for %s", round, late, got)
 			}
 		}
 	}
