@@ -208,6 +208,8 @@ func TestDamagedMemberOfAClusterIsReplaced(t *testing.T) {
 		}
 		return ""
 	})
+	_, err = c.store(1).Client().MemberList(c.ctx) // it answers when it has applied the removal too
+	c.must(err)
 	c.must(c.tryStart(2))
 	c.wantKeys(2, 10)
 }

@@ -16,7 +16,7 @@ import (
 //
 // They sort the partitions of all topics by the hashes of their names, and deal them to the sorted
 // threads in turn. Since 0.10.2, a thread that does not subscribe to a partition's topic is passed
-// over.
+// over. Earlier releases refuse such a group, and agree on all others.
 
 // A jvmNaming is the format in which a release prints a topic and a partition.
 type jvmNaming string
