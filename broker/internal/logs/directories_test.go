@@ -150,12 +150,12 @@ func TestForeignLogsStayUntilTheyAreDeleted(t *testing.T) {
 		}
 		d.sweep(t.Context(), time.Now().Add(1000*strayRetention))
 		names, err := readNames(d.stray())
-		if err != nil || len(names) != 2 || !slices.EqualFunc(d.foreignNames(), names, strings.HasPrefix) || !strings.HasPrefix(names[0], "other-0.") {
-			t.Fatalf("stray/ has %v, %v, and the report has %v", names, err, d.foreignNames())
+		if err != nil || len(names) != 2 || !slices.EqualFunc(d.foreignTopics(), names, strings.HasPrefix) || !strings.HasPrefix(names[0], "other-0.") {
+			t.Fatalf("stray/ has %v, %v, and the report has %v", names, err, d.foreignTopics())
 		}
 	}
-	if err := os.RemoveAll(d.stray()); err != nil || len(d.foreignNames()) > 0 {
-		t.Errorf("after their deletion the report has %v, %v", d.foreignNames(), err)
+	if err := os.RemoveAll(d.stray()); err != nil || len(d.foreignTopics()) > 0 {
+		t.Errorf("after their deletion the report has %v, %v", d.foreignTopics(), err)
 	}
 }
 
@@ -188,7 +188,7 @@ func TestOnlyTheLogsOfDeletedTopicsExpire(t *testing.T) {
 		if err := errors.Join(storage.EnsureIdentity(storage.OS{}, dir, storage.TopicID(uuid.New())), os.WriteFile(filepath.Join(dir, clusterFile), []byte(c.mark), 0o600)); err != nil {
 			t.Fatal(err)
 		}
-		if reported := start(c.known).foreignNames(); (len(reported) == 0) != c.expires {
+		if reported := start(c.known).foreignTopics(); (len(reported) == 0) != c.expires {
 			t.Errorf("%s: the report has %v", name, reported)
 		}
 		d := start(Known{To: 1000}) // nothing tells of the restore any more
@@ -210,5 +210,22 @@ func TestMarkOfMuster010GetsARevision(t *testing.T) {
 	d.markOwn("t", 0)
 	if got, err := os.ReadFile(mark); string(got) != "own 9\n" {
 		t.Errorf("the mark is %q, error %v", got, err)
+	}
+}
+
+func TestReportOfForeignLogsHasEachTopicOnce(t *testing.T) {
+	d := newDirectories(t.TempDir(), slog.New(slog.DiscardHandler), ownCluster, nil)
+	id := uuid.New()
+	for _, name := range []string{"__consumer_offsets-0.1", "young-0.1", "young-2.1", "young-10.1"} {
+		if err := storage.EnsureIdentity(storage.OS{}, filepath.Join(d.stray(), name), storage.TopicID(id)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want := []string{
+		fmt.Sprintf("young-0.1 and 2 more (topic id %s, at least 11 partitions)", id),
+		fmt.Sprintf("__consumer_offsets-0.1 (topic id %s, at least 1 partition)", id),
+	}
+	if err := d.findStrays(); err != nil || !slices.Equal(d.foreignTopics(), want) {
+		t.Errorf("the report has %q, error %v", d.foreignTopics(), err)
 	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/storage"
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/registry"
 )
 
 // A log that the registry does not know may be the only copy of a topic: its data directory has lost its etcd, an old
@@ -60,29 +61,47 @@ func (d *directories) markForeign(dir string) {
 	d.foreign[dir] = uuid.UUID(id)
 }
 
-// foreignNames returns the names of the foreign logs that are still in stray/, sorted, each with its topic's id.
-func (d *directories) foreignNames() []string {
+// foreignTopics describes the foreign logs that are still in stray/. It has one text for each topic, with what
+// muster topics create needs to bring the topic back. The internal topics come last.
+func (d *directories) foreignTopics() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	var names []string
+	type topic struct {
+		name string
+		id   uuid.UUID
+	}
+	dirs, partitions := map[topic][]string{}, map[topic]int32{}
 	for dir, id := range d.foreign {
+		base, _, _ := parseStrayName(filepath.Base(dir))
 		if _, err := os.Lstat(dir); errors.Is(err, fs.ErrNotExist) {
 			delete(d.foreign, dir)
-			base, _, _ := parseStrayName(filepath.Base(dir))
 			d.strays[base] = slices.DeleteFunc(d.strays[base], func(other string) bool { return other == dir })
 			continue
 		}
-		names = append(names, fmt.Sprintf("%s (topic id %s)", filepath.Base(dir), id))
+		name, number, _ := parseLogDir(base)
+		t := topic{name, id}
+		dirs[t] = append(dirs[t], filepath.Base(dir))
+		partitions[t] = max(partitions[t], number+1)
 	}
-	slices.Sort(names)
-	return names
+	var own, internal []string
+	for t, names := range dirs {
+		text := fmt.Sprintf("%s (topic id %s, at least %s)", safetext.More(slices.Min(names), len(names)-1), t.id, safetext.Count(partitions[t], "partition"))
+		if registry.InternalTopic(t.name) {
+			internal = append(internal, text)
+		} else {
+			own = append(own, text)
+		}
+	}
+	slices.Sort(own)
+	slices.Sort(internal)
+	return append(own, internal...)
 }
 
 // Foreign names the foreign logs, and their place. It is empty if there are none.
 func (m *Manager) Foreign() string {
-	names := m.dirs.foreignNames()
-	if len(names) == 0 {
+	topics := m.dirs.foreignTopics()
+	if len(topics) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%s has %s", m.dirs.stray(), safetext.List(names, 5))
+	return fmt.Sprintf("%s has %s", m.dirs.stray(), safetext.List(topics, 5))
 }

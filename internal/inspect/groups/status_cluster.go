@@ -263,7 +263,7 @@ func (h *health) suspicions(o *Observation) (list []suspicion) {
 			add(TroubleDropped, "has dropped records", a.Dropped+"; then send those records again; this report ends 5 minutes after the last refusal")
 		}
 		if a.Foreign != "" {
-			add(TroubleLogsForeign, "keeps logs that the registry does not know", a.Foreign+"; bring back their registry or their topics (muster topics create --topic-id), or delete them")
+			add(TroubleLogsForeign, "keeps logs that the registry does not know", a.Foreign+"; bring back their registry or their topics (muster topics create --topic-id ID --partitions N), or delete them")
 		}
 		if a.Replaced != "" {
 			add(TroubleLogsReplaced, "has lost logs", "the records of "+a.Replaced+
