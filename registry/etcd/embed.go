@@ -246,7 +246,10 @@ func (s *Server) awaitReady(ctx context.Context, o ServerOptions, gap *logGap) e
 	for {
 		select {
 		case <-s.etcd.Server.ReadyNotify():
-			return s.checkGap(gap)
+			// A follower applies entries before it appends them. The answer to a later read comes after that append.
+			if gap == nil || s.etcd.Server.LinearizableReadNotify(ctx) == nil {
+				return s.checkGap(gap)
+			}
 		case err := <-s.etcd.Err():
 			return fmt.Errorf("start embedded etcd: %w; %s", err, advice)
 		case <-s.etcd.Server.StopNotify():
