@@ -50,7 +50,8 @@ func TestProduceInput(t *testing.T) {
 		{"--raw", "\xff\xfe\x01\x02\x03\n", "|\xff\xfe\x01\x02\x03", 0, ""},
 		{"", envelope, "|" + envelope, 0, "--input json"},
 		{"--raw", "\ufeffa\r\n", "|\ufeffa\r", 0, ""},
-		{"", longest + "\r\n", "|" + longest, 0, ""},
+		{"", longest[72:] + "\r\n", "|" + longest[72:], 0, ""}, // its batch takes the other bytes
+		{"", longest + "\r\n", "", 1, fmt.Sprintf("line 1: a record of %d bytes", limit)},
 		{"", "a\n" + longest + "x\nb\n", "|a", 1, fmt.Sprintf("line 2: longer than the limit of %d bytes, which is max.message.bytes of topic %s (1 record acknowledged)", limit, topic)},
 		{"", longest + longest, "", 1, "line 1: longer"},
 		{"", "end\n", "|end", 0, ""},
