@@ -1,6 +1,7 @@
 // @ts-check
 // Reads partition 0 of topics from the start with kafka-node: `reader.js ADDRESS`. conformance/outsiders_test.go
 // describes the lines of the input and the output.
+const { Buffer } = require('node:buffer');
 const { createHash } = require('node:crypto');
 const { readFileSync } = require('node:fs');
 const { Consumer, KafkaClient } = require('kafka-node');
