@@ -61,7 +61,8 @@ def pykafka(address: str, topic: str) -> Iterator[Record]:
     from pykafka import KafkaClient
 
     client = KafkaClient(hosts=address)  # its topics have only a weak reference to it
-    consumer = client.topics[topic].get_simple_consumer()
+    # Without that option the client drops each record that follows a gap, at Kafka too.
+    consumer = client.topics[topic].get_simple_consumer(compacted_topic=True)
     try:
         for record in consumer:
             yield record.offset, record.partition_key, record.value
