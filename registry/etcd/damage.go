@@ -119,7 +119,8 @@ func (s *Server) checkGap(gap *logGap) error {
 		return err
 	}
 	first, _ := storage.FirstIndex() // it never fails
-	if term, err := storage.Term(gap.index); gap.index < first || err == nil && term == gap.term {
+	term, err := storage.Term(gap.index)
+	if isFilled := err == nil && term == gap.term; isFilled || gap.index < first {
 		return nil
 	}
 	return gap.damage

@@ -81,7 +81,9 @@ func (w *walk) readFile() (err error) {
 		w.pageSize = uint64(order.Uint32(meta[8:]))
 	}
 	transaction := func(meta []byte) uint64 { return order.Uint64(meta[48:]) }
-	if second := w.metaAt(w.pageSize); meta == nil || second != nil && transaction(second) > transaction(meta) {
+	second := w.metaAt(w.pageSize)
+	secondIsNewer := meta != nil && second != nil && transaction(second) > transaction(meta)
+	if meta == nil || secondIsNewer {
 		meta = second
 	}
 	if meta == nil {

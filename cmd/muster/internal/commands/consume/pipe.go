@@ -91,7 +91,8 @@ func newPipeFeeder(ctx context.Context, p *recordPrinter, pipe *outflow.Pipe, lo
 // isFull reports whether the queue has a round and one more record. queueMu must be held.
 func (f *pipeFeeder) isFull() bool {
 	n := len(f.queue)
-	return n > f.roundSize || n > 1 && f.queueBytes-f.queue[n-1].size() >= f.roundBytes
+	hasBytes := n > 1 && f.queueBytes-f.queue[n-1].size() >= f.roundBytes
+	return n > f.roundSize || hasBytes
 }
 
 // enqueue is the consumer's handler. It waits while the queue is full.
