@@ -37,7 +37,7 @@ func (d *Daemon) assembleCutover() {
 		Store: d.store, ViewStore: &d.copierStore, Root: d.cfg.Root, Logger: d.log,
 	})
 	d.cutover = cutovercoord.New(cutovercoord.Options{
-		ClusterID: d.dir.ClusterID, Audit: d.copier.Audit, AuditReturn: d.copier.AuditReturn, ClientsAtKafka: d.copier.ClientsAtKafka,
+		ClusterID: d.dir.ClusterID, Fill: d.copier.FillAtTake, Audit: d.copier.Audit, AuditReturn: d.copier.AuditReturn, ClientsAtKafka: d.copier.ClientsAtKafka,
 		BrokerID: d.cfg.ID, Address: d.cfg.ZooKeeperFrom, Release: d.releaseHold, Session: d.registration.Session,
 		NoteAttempt: d.kafka.NoteAttempt,
 		Dial:        dial, Store: d.store, ViewStore: &d.cutoverStore, Root: d.cfg.Root, Metrics: d.metrics, Logger: d.log,

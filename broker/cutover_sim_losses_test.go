@@ -25,31 +25,31 @@ import (
 // losses has the ways in which a resting group can lose its place in a topic with one partition.
 var losses = map[string]func(a *app, topic string){
 	"a topic is created again": func(a *app, topic string) {
-		a.deleteOffsetAtKafka(topic) // Kafka does this first, and the daemons may see it before the topic's new id
+		a.deleteOffsetAtKafka(registry.TopicPartition{Topic: topic}) // Kafka does this first, and the daemons may see it before the topic's new id
 		time.Sleep(6 * time.Second)
 		a.e.must(a.e.kafka.DeleteTopic(topic))
 		a.e.must(a.e.kafka.CreateTopic(topic, 1, nil))
 		a.e.produceAnew(registry.TopicPartition{Topic: topic})
 	},
-	"a partition is added": func(a *app, topic string) {
-		count := int32(len(a.e.kafka.PartitionInfos(topic)))
-		_, err := a.e.direct.Request(a.e.ctx, &kmsg.CreatePartitionsRequest{Topics: []kmsg.CreatePartitionsRequestTopic{{Topic: topic, Count: count + 1}}})
-		a.e.must(err)
-		a.e.produceAnew(registry.TopicPartition{Topic: topic, Number: count})
+	"an added partition loses its first offset": func(a *app, topic string) {
+		p := a.e.addPartitionTo(topic)
+		a.e.produceAnew(p)
+		time.Sleep(20 * time.Second)
+		a.deleteOffsetAtKafka(p)
 	},
 	"the log drops records": func(a *app, topic string) {
 		a.e.produceAnew(registry.TopicPartition{Topic: topic})
 		a.e.must(a.e.kafka.DeleteRecords(topic, 0, a.e.kafka.PartitionInfo(topic, 0).HighWatermark-1))
 	},
 	"Kafka deletes the offset": func(a *app, topic string) {
-		a.deleteOffsetAtKafka(topic)
+		a.deleteOffsetAtKafka(registry.TopicPartition{Topic: topic})
 		a.e.produceAnew(registry.TopicPartition{Topic: topic})
 	},
 }
 
-func (a *app) deleteOffsetAtKafka(topic string) {
-	partitions := []kmsg.OffsetDeleteRequestTopicPartition{{Partition: 0}}
-	_, err := a.e.direct.Request(a.e.ctx, &kmsg.OffsetDeleteRequest{Group: a.group, Topics: []kmsg.OffsetDeleteRequestTopic{{Topic: topic, Partitions: partitions}}})
+func (a *app) deleteOffsetAtKafka(p registry.TopicPartition) {
+	partitions := []kmsg.OffsetDeleteRequestTopicPartition{{Partition: p.Number}}
+	_, err := a.e.direct.Request(a.e.ctx, &kmsg.OffsetDeleteRequest{Group: a.group, Topics: []kmsg.OffsetDeleteRequestTopic{{Topic: p.Topic, Partitions: partitions}}})
 	a.e.must(err)
 }
 

@@ -292,7 +292,9 @@ func (e *estate) withMigrator(f func(*migrate.Migrator)) {
 	topic, err := migrate.NewCoordinatorWith(e.options().Dialer, "127.0.0.1:1")
 	e.must(err)
 	defer topic.Close()
-	e.withTool(func(tool *groupapi.Client) { f(&migrate.Migrator{Store: e.store, Topic: topic, Holder: tool}) })
+	e.withTool(func(tool *groupapi.Client) {
+		f(&migrate.Migrator{Store: e.store, Topic: topic, Holder: tool, Logs: tool})
+	})
 }
 
 // reset stops the group, and has it read all that the logs have.

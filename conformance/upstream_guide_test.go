@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"os"
@@ -9,6 +10,9 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 // kafka4Walk follows docs/migrate.md with a producer and two groups of Kafka 0.8.2.2.
@@ -328,6 +332,33 @@ func (w *kafka4Walk) restoreOldConsumers() {
 	w.awaitNoLag()
 }
 
+// startDefaultConsumers adds a partition while both groups are idle, and then starts consumers at Kafka that set nothing.
+// These start at the end of each log in which their group has no offset.
+func (w *kafka4Walk) startDefaultConsumers() {
+	w.stopOld()
+	w.do("muster offsets migrate billing", `phase registry -> topic`)
+	w.do("muster offsets release audit")
+	must(w.t, func() (kadm.CreatePartitionsResponses, error) {
+		added, err := w.behind.admin.CreatePartitions(w.t.Context(), 1, "orders")
+		return added, cmp.Or(err, added.Error())
+	})
+	w.behind.awaitInSync("orders")
+	producer := w.behind.connect(kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	for range moveBatch {
+		record := &kgo.Record{Topic: "orders", Partition: movePartitions, Value: fmt.Append(nil, w.sent)}
+		until(w.t, patience, "the added partition takes a record", func() bool { return producer.ProduceSync(w.t.Context(), record).FirstErr() == nil })
+		w.sent++
+	}
+	for _, g := range []*walkGroup{w.billing, w.audit} {
+		until(w.t, patience, g.name+" has an offset in the added partition", func() bool { return len(w.behind.committed(g.name, "orders")) > movePartitions })
+		argv := slices.Concat(w.scripts["kafka-console-consumer.sh"], []string{"--bootstrap-server", w.behind.direct, "--topic", "orders", "--group", g.name})
+		g.consumer = g.read(w.start("default-"+g.name, nil, nil, argv...))
+		g.produced = w.sent
+		g.awaitPrinted("a consumer that sets nothing: " + g.name)
+	}
+	w.do("muster cutover verify")
+}
+
 // Kafka goes from 3.9 on ZooKeeper to 4.4 under one running daemon. Through all steps of the
 // guide and its ways back, Kafka stores each record once, and each group reads it once.
 func TestFromZooKeeperToKafka4(t *testing.T) {
@@ -349,5 +380,6 @@ func TestFromZooKeeperToKafka4(t *testing.T) {
 	w.do("muster cutover verify", `^billing .* zookeeper +muster +intact`)
 	w.doWithStatus(1, "muster cutover finish --exceptions", `billing has consumers at Muster`, `\(writes\)`)
 	w.doWithStatus(1, acceptRetention) // Kafka 4.4 tells the daemon that its retention is long
+	w.startDefaultConsumers()
 	commands.wantAllRun(t)
 }

@@ -60,6 +60,7 @@ const (
 	ByCutover     = "cutover"     // the old ZooKeeper has the group, and its newest offsets
 	ByReaders     = "readers"     // a reader that never registers is at work
 	ByPositions   = "positions"   // a ZooKeeper client has its own position, which differs from the group's offset
+	ByNoOffset    = "no-offset"   // an idle group has no offset in a partition with records, and may or may not have read them
 )
 
 // Backwards, in a [Force], also copies an offset that is lower than the one it replaces.
@@ -68,7 +69,7 @@ const Backwards = ByBackwards
 
 // Forceable returns the names that a [Force] may hold.
 func Forceable() []string {
-	return []string{ByMembers, ByUnusable, ByResets, ByPhase, Backwards, ByTarget, ByGroup, ByBehind, ByAhead, ByReaders, ByPositions}
+	return []string{ByMembers, ByUnusable, ByResets, ByPhase, Backwards, ByTarget, ByGroup, ByBehind, ByAhead, ByReaders, ByPositions, ByNoOffset}
 }
 
 // Force is the set of refusals that the operator overrides.

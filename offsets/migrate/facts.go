@@ -13,7 +13,7 @@
 // finish. [Rollback] goes back one phase.
 //
 // Where the daemons run with --kafka, the topic is Kafka's group of the same name. Set
-// Migrator.Holder then. [Migrator.Release] hands such a group to clients of Kafka itself.
+// Migrator.Holder and Migrator.Logs then. [Migrator.Release] hands such a group to clients of Kafka itself.
 //
 // A reader that commits through the ZooKeeper port and never registers counts like a member: [Migrate]
 // stops in phase dual, and Release refuses.

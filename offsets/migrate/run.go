@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -48,6 +49,8 @@ type Migrator struct {
 	// Holder is for a cluster whose daemons run with --kafka, and nil elsewhere. Without it, a
 	// migration does not notice clients that have joined the group at Kafka itself.
 	Holder Holder
+	// Logs goes with Holder. Without it, an idle group may move to Kafka with a partition that has no offset.
+	Logs Logs
 
 	// Now returns the time for migration records. Nil means time.Now.
 	Now func() time.Time
@@ -122,8 +125,19 @@ func (m *Migrator) Run(ctx context.Context, group string, c Command, o Options) 
 		return nil, err
 	}
 	step, any := f.StepOf(c)
+	var inDoubt []cutover.Range
+	movesToKafka := any && step.To == registry.StorageTopic && f.hold != nil && m.Logs != nil
+	if movesToKafka && f.isIdle() && len(refusals(f, step, o.Force)) == 0 {
+		if f, inDoubt, err = m.fill(ctx, f, o); err != nil {
+			return nil, fmt.Errorf("check the partitions in which group %s has no offset: %w", group, err)
+		}
+		step, any = f.StepOf(c)
+	}
 	r := newResult(f, step, o.DryRun)
 	switch {
+	case len(inDoubt) > 0:
+		r.refuse(noOffsetRefusal(group, inDoubt))
+		return r, r.err()
 	case c == Migrate && step.To == registry.StorageTopic && f.toward() == registry.StorageRegistry:
 		r.refuse(Refusal{ByPhase, "the group is being rolled back to the registry: reverse that with advance, or finish with rollback"})
 		return r, r.err()

@@ -11,6 +11,7 @@
 //	usage.go     which topics a group reads, and for how long it stays unused
 //	topics.go    the topics that a group has had offsets in
 //	plan.go      which offsets are written to Kafka and to the registry
+//	fill.go      the offsets for quiet and added partitions
 //	groups.go    which groups get copies
 //	pass.go      how the copier reads the facts about a group, and how it makes the planned writes
 //	logs.go      the start and end offsets of the logs, and the check of a consumer's offsets just before it starts
@@ -54,8 +55,8 @@
 // If a group began at Muster, the offsets that Kafka has under its name may belong to another group of the same name. In
 // phase registry, the copier therefore replaces only the copies and lasting offsets that Muster has written for such a group.
 //
-// The copier invents no offset for a partition that has none in either store. It reports in
-// Copies.Doubts that a consumer may skip the partition's records.
+// A partition without an offset in either store gets the start of its log, if the group is idle and cannot have read the partition;
+// see fill.go. For any other such partition, the copier reports in Copies.Doubts that a consumer may skip its records.
 //
 // The copier writes Kafka's offset into an offset key in the registry in three cases:
 //

@@ -13,7 +13,7 @@ import (
 
 // facts holds everything that the copier reads about one group in order to decide which offsets to write.
 type facts struct {
-	failed error // the failure that save has stored in this pass
+	failed error // the failure that save has stored in this pass, or that of fill
 
 	holds.Upstream
 	// heldOptionally replaces Held if no client has committed under the hold; see discountOptionalHold.
@@ -29,12 +29,13 @@ type facts struct {
 	ignored  bool           // a pattern of "muster cutover ignore" matches the group
 	born     bool           // the group began at Muster: no take has brought offsets from the old ZooKeeper
 
-	phase      string
-	members    bool          // the group has members at Muster
-	kafkaGroup bool          // the members at Muster are Kafka clients, whose commits go to Kafka anyway
-	keys       []registry.KV // the group's offset keys
-	rows       []row         // one entry for each partition of the group's topics
-	unserved   bool          // some offset keys are missing from rows, because the daemons do not see their partitions in Kafka
+	phase       string
+	members     bool          // the group has members at Muster
+	kafkaGroup  bool          // the members at Muster are Kafka clients, whose commits go to Kafka anyway
+	membersLeft bool          // the last of those Kafka clients has left, and their coordinator has yet to remove the group's protocol key
+	keys        []registry.KV // the group's offset keys
+	rows        []row         // one entry for each partition of the group's topics
+	unserved    bool          // some offset keys are missing from rows, because the daemons do not see their partitions in Kafka
 
 	filters []cutover.TopicFilter // the white lists and black lists of the members at Muster, or else of the last members at Muster
 	deleted []string              // the topics in which a deletion has removed the group's offsets; these topics may exist again
@@ -118,6 +119,8 @@ func (r row) outsideLog(offset int64) cutover.Range {
 type sighting struct {
 	at            time.Time
 	held, members bool
+	taken         bool
+	standaloneAt  time.Time // see facts.standaloneAt
 	startedAt     time.Time // when members ended the group's last rest; zero if the rest ended long ago, or if a loss at that start is on record
 	rows          map[registry.TopicPartition]sighted
 }
@@ -126,6 +129,7 @@ type sighted struct {
 	here, there int64
 	lasting     bool
 	empty       bool // the log had no records
+	unread      bool // see facts.isUnread
 	// outsideSince is since when the running group's committed offset has been before the log's start. It is zero if the offset is not.
 	outsideSince time.Time
 	committed    int64
@@ -134,18 +138,22 @@ type sighted struct {
 // sightingOf returns a snapshot of the offsets in rows, from which the copier's next comparison with Kafka can tell what has changed.
 func (f facts) sightingOf(rows []row) *sighting {
 	s := &sighting{
-		at:        f.now,
-		held:      f.Held,
-		startedAt: f.startedAt(),
-		members:   f.members,
-		rows:      make(map[registry.TopicPartition]sighted, len(rows)),
+		at:           f.now,
+		held:         f.Held,
+		startedAt:    f.startedAt(),
+		members:      f.members,
+		taken:        f.Taken,
+		standaloneAt: f.standaloneAt(),
+		rows:         make(map[registry.TopicPartition]sighted, len(rows)),
 	}
+	committed := f.hasCommitted()
 	for _, r := range rows {
 		s.rows[r.TopicPartition] = sighted{
 			here:         r.here,
 			there:        r.there(),
 			lasting:      r.lasts(),
-			empty:        r.log.known() && r.log.start == r.log.end,
+			empty:        r.log.empty(),
+			unread:       f.isUnread(r, committed),
 			outsideSince: f.outsideSince(r),
 			committed:    f.committed(r),
 		}

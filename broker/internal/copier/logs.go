@@ -30,6 +30,7 @@ const (
 type bounds struct{ start, end int64 }
 
 func (b bounds) known() bool               { return b.start != none }
+func (b bounds) empty() bool               { return b.known() && b.start == b.end }
 func (b bounds) has(offset int64) bool     { return b.known() && b.start <= offset && offset <= b.end }
 func (b bounds) dropped(offset int64) bool { return offset < b.start }
 

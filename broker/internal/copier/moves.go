@@ -90,7 +90,7 @@ func (f facts) emptyPartitions() (found cutover.Findings) {
 		return found
 	}
 	for _, r := range f.rows {
-		if r.here == none && r.inKafka == nil && r.log.known() && r.log.start == r.log.end {
+		if r.here == none && r.inKafka == nil && r.log.empty() {
 			found.Add(r.span(0, none, cutover.NoOffset))
 		}
 	}
@@ -446,7 +446,6 @@ func (f facts) judgeReturn(r row) cutover.Range {
 	if (!f.inRegistry() || inherits) && last.there != none {
 		began = last.there
 	}
-	emptyLog := r.log.known() && r.log.start == r.log.end
 	startsAtLargerKey := f.keyLeftBehind(r) && f.phase != registry.StorageTopic && !f.readsBesideKafka()
 	subscribed := f.subscribes != nil && f.subscribes(r.Topic)
 	readOnlyAtKafka := f.before.Topics[r.Topic].NoKeys && len(f.keys) > 0 && r.inKafka != nil && !subscribed
@@ -461,7 +460,7 @@ func (f facts) judgeReturn(r row) cutover.Range {
 		return r.span(r.there(), r.here, cutover.Unseen)
 	case seen && r.log.endsBefore(began) && began == f.resumesAt(r):
 		return r.pastEnd(began)
-	case seen && r.log.has(began), seen && began == none && emptyLog:
+	case seen && r.log.has(began), seen && began == none && r.log.empty():
 		return intact
 	case seen && began == none:
 		return r.span(max(r.log.start, 0), none, cutover.NoOffset)

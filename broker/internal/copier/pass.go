@@ -265,6 +265,9 @@ func (t *term) pass(ctx context.Context, names []string, writes scope) (failure 
 	mayExpire := sync.OnceValue(func() bool { return t.opts.Holds.MayExpire(ctx) })
 	for part := range slices.Chunk(names, passBatch) {
 		list, err := t.gather(ctx, part)
+		if err == nil {
+			err = t.fillAll(ctx, list)
+		}
 		t.noteAttempt(ctx, gathering, err)
 		if err != nil {
 			return err
@@ -283,6 +286,29 @@ func (t *term) pass(ctx context.Context, names []string, writes scope) (failure 
 		failure = cmp.Or(failure, cmp.Or(errs...))
 	}
 	return failure
+}
+
+// fillAll fills the unread partitions of the groups in list, and replaces the facts of each group that has got new offsets.
+func (t *term) fillAll(ctx context.Context, list []*facts) error {
+	changed := make([]bool, len(list))
+	contain.Each(len(list), maxWriters, func(i int) { changed[i], list[i].failed = t.fill(ctx, list[i]) })
+	var names []string
+	for i, f := range list {
+		if changed[i] {
+			names = append(names, f.name)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	fresh, err := t.gather(ctx, names)
+	for _, f := range fresh {
+		i := slices.IndexFunc(list, func(old *facts) bool { return old.name == f.name })
+		f.asked = max(f.asked, list[i].asked)
+		f.failed = list[i].failed
+		list[i] = f
+	}
+	return err
 }
 
 // update brings a group's copies in Kafka up to date, and remembers the resulting offsets in f.last for the next comparison.

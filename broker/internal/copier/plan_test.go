@@ -272,7 +272,7 @@ func TestWrites(t *testing.T) {
 		{"an offset without a key stays at later passes", given{inspected, emptyKey, ordinary(30)}, ""},
 		{"an offset without a key stays if members have committed it", given{noKey, joined, ordinary(30)}, ""},
 		{"an offset without a key stays if it lasts", given{noKey, lastingAt(30)}, ""},
-		{"a partition without any offset gets none", given{noKey}, ""},
+		{"a partition with older records and no offset gets none", given{noKey}, ""},
 
 		{"a group that began at Muster gets a copy", given{unrecorded}, "copy 50 over -1"},
 		{"it leaves a namesake's smaller offset", given{inspected, born, ordinary(30), committedHere(60)}, ""},

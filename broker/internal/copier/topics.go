@@ -43,7 +43,9 @@ func (t *term) readKafkaMembersTopics(ctx context.Context, list []*facts) {
 	defer cancel()
 	described := t.tool.DescribeClassic(ctx, names...)
 	for _, f := range list {
-		if g := described[f.name]; !g.Share { // a share group commits no offsets
+		g := described[f.name]
+		f.membersLeft = f.kafkaGroup && g.Err == nil && len(g.Members)+g.Joining == 0
+		if !g.Share { // a share group commits no offsets
 			for _, m := range g.Members {
 				f.named = append(f.named, m.Topics...)
 			}

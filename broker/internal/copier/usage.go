@@ -80,7 +80,9 @@ func (f facts) noteRest(c *cutover.Copies) {
 	inUse := f.members || f.Held || f.Taken
 	committed := slices.ContainsFunc(f.rows, func(r row) bool {
 		last, seen := f.lastSeen(r)
-		return f.keyWritten(r) || (seen && r.there() != none && r.there() != last.there)
+		// Only Muster writes an offset that does not expire, and Kafka goes by its clients when it counts the retention.
+		byClient := seen && r.inKafka != nil && !r.lasts() && r.there() != last.there
+		return f.keyWritten(r) || byClient
 	})
 	ended := !since.IsZero() && (inUse || (committed && f.now.Sub(since) >= restSteps))
 	if ended && f.now.Sub(since) >= 2*restSteps {

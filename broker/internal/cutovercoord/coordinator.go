@@ -44,6 +44,8 @@ type Options struct {
 	BrokerID int32
 	// ClusterID returns the id of Muster's cluster.
 	ClusterID func() string
+	// Fill gives a group the start of the log in each partition that it cannot have read; see copier.Copier.FillAtTake.
+	Fill func(ctx context.Context, group string, take cutover.Take) error
 	// Audit compares a group's offsets in the registry with the logs; see copier.Copier.Audit.
 	Audit func(ctx context.Context, group string) cutover.Findings
 	// AuditReturn is Audit before a return; see copier.Copier.AuditReturn.

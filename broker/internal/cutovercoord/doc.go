@@ -24,7 +24,7 @@
 //     consumer is registered, unless the take is forced.
 //  3. Create each owner node, or wait until its owner has released it. That also keeps out clients
 //     which divide partitions by another rule.
-//  4. Read the offsets again, and store them.
+//  4. Read the offsets again, and store them. A quiet or added partition gets the start of its log.
 //  5. Write "here". The members at Muster wake up.
 //
 // The blocker is persistent, so a group that is here does not need the old ZooKeeper, and stays here

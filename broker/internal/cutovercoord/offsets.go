@@ -50,8 +50,38 @@ func restOf(list []oldOffset, now time.Time) time.Duration {
 	if len(list) == 0 {
 		return 0
 	}
-	last := slices.MaxFunc(list, func(a, b oldOffset) int { return cmp.Compare(a.stat.Mtime, b.stat.Mtime) })
-	return max(now.Sub(time.UnixMilli(last.stat.Mtime)), 0)
+	return max(now.Sub(lastCommitOf(list)), 0)
+}
+
+// lastCommitOf returns the time of the last write to any of the offsets, or the zero time if there is none.
+func lastCommitOf(list []oldOffset) time.Time {
+	if len(list) == 0 {
+		return time.Time{}
+	}
+	return time.UnixMilli(slices.MaxFunc(list, func(a, b oldOffset) int { return cmp.Compare(a.stat.Mtime, b.stat.Mtime) }).stat.Mtime)
+}
+
+// lacksPartitions reports whether one of the topics in list has a partition without an offset.
+func (t *turn) lacksPartitions(list []oldOffset) bool {
+	counts := map[string]int{}
+	for _, o := range list {
+		counts[o.partition.Topic]++
+	}
+	return slices.ContainsFunc(list, func(o oldOffset) bool { return counts[o.partition.Topic] < len(t.topics.Logs[o.partition.Topic]) })
+}
+
+// fillPartitions gives the group offsets for its quiet and added partitions, before a consumer can start in them at the end of the log.
+func (t *turn) fillPartitions(lastCommit time.Time) error {
+	take := cutover.Take{LastCommit: lastCommit, Fence: t.fence()}
+	take.Created = func(p registry.TopicPartition) time.Time {
+		// If the read fails, the partition counts as old, and the obstacle no-offset reports it.
+		n, _ := oldzk.Read(t.old, fmt.Sprintf("/brokers/topics/%s/partitions/%d", p.Topic, p.Number))
+		if !n.Exists() {
+			return time.Time{}
+		}
+		return time.UnixMilli(n.Stat.Ctime)
+	}
+	return t.opts.Fill(t.ctx, t.name, take)
 }
 
 // usableOffsets returns the nodes that a consumer would have used. A take has nobody to ask, so it

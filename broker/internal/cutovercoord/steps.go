@@ -99,9 +99,14 @@ func (t *turn) run(next step, refusal string) error {
 	return nil
 }
 
-// commit runs a transaction on condition that the coordinator and the group's record are unchanged.
+// fence returns the conditions that the coordinator and the group's record are unchanged.
+func (t *turn) fence() []registry.Cond {
+	return []registry.Cond{t.own.Fence(), registry.ModifiedAt(t.paths.Record(t.name), t.recordAt)}
+}
+
+// commit runs a transaction under the conditions of fence.
 func (t *turn) commit(txn registry.Txn) (revision int64, err error) {
-	txn.If = append(txn.If, t.own.Fence(), registry.ModifiedAt(t.paths.Record(t.name), t.recordAt))
+	txn.If = append(txn.If, t.fence()...)
 	if len(txn.Then) == 0 { // without any operation, etcd would not ask its leader
 		txn.Then = []registry.Op{registry.Get(t.paths.Coordinator())}
 	}
@@ -303,9 +308,18 @@ func (t *turn) finishTake() error {
 	move.Started = t.runsHere() || t.Wanted
 	move.Idle = !move.Started && !t.record.Forced
 	move.RestMs = restOf(list, time.Now()).Milliseconds()
+	lastCommit, incomplete := lastCommitOf(list), t.lacksPartitions(list)
 	copied, kept, err := t.storeOffsets(list, choice{returned: t.record.Returned, migratedMs: t.migratedMs})
 	if err != nil {
 		return err
+	}
+	if len(kept) > 0 { // the group has also committed at Muster
+		lastCommit = time.Time{}
+	}
+	if incomplete {
+		if err := t.fillPartitions(lastCommit); err != nil {
+			return err
+		}
 	}
 	others, err := t.takeExtra()
 	if err != nil {

@@ -289,6 +289,7 @@ func (w *world) startDaemon() {
 		Logger:         slog.New(slog.NewTextHandler(&w.log, nil)),
 		NoteAttempt:    func(s retrylog.Subject, err error) { failures.Note(s, err, time.Now()) },
 		ClusterID:      func() string { return "production" },
+		Fill:           func(context.Context, string, cutover.Take) error { return nil },
 		Audit:          func(context.Context, string) cutover.Findings { return cutover.Findings{} },
 		Release:        func(ctx context.Context, _ string) error { return d.send(ctx, "", func() error { return nil }) },
 		AuditReturn:    func(context.Context, string) cutover.Findings { return cutover.Findings{} },

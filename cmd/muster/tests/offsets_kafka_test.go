@@ -130,7 +130,8 @@ func releaseAfterMigration(g frontedGroup) {
 
 func releaseWhileKafkaIsBehind(g frontedGroup) {
 	g.setInRegistry(3)
-	g.offsets(0, "migrate G", "phase registry -> topic")
+	g.offsets(1, "migrate G", "refused (no-offset)", "muster offsets reset --topic orders:1 --to-earliest --execute behind")
+	g.offsets(0, "migrate G --force no-offset", "phase registry -> topic")
 	g.inKafka("[3], 0 members")
 	g.offsets(0, "release G", "auto.offset.reset")
 	g.setInRegistry(5, 1)

@@ -207,7 +207,7 @@ func AskCopier(ctx context.Context, st registry.Store, root registry.Root, limit
 // ReadCurrentCopies is ReadCopies for a tool. It returns the zero Copies if the daemons do not copy
 // the group's offsets now, or if the user may not read the keys.
 func ReadCurrentCopies(ctx context.Context, st registry.Store, root registry.Root, group string) (Copies, error) {
-	e, err := readDetails(ctx, st, root, group)
+	e, err := ReadDetails(ctx, st, root, group)
 	if err != nil || !e.GetsCopies(group) {
 		return Copies{}, err
 	}
@@ -235,7 +235,7 @@ func ReadToStart(ctx context.Context, st registry.Store, root registry.Root, gro
 	if c, err := ReadCopies(ctx, st, root, group); err != nil || !c.AtKafka {
 		return side, err
 	}
-	if e, err := readDetails(ctx, st, root, group); err != nil || !e.GetsCopies(group) {
+	if e, err := ReadDetails(ctx, st, root, group); err != nil || !e.GetsCopies(group) {
 		return side, err
 	}
 	err = AskCopier(ctx, st, root, rescueWait, ActionCopy, group)
@@ -317,7 +317,7 @@ func Recopy(ctx context.Context, st registry.Store, root registry.Root, groups .
 func readStates(ctx context.Context, st registry.Store, root registry.Root, groups []string) (_ map[string]Copies, counted bool, err error) {
 	var e Estate
 	if len(groups) == 1 {
-		e, err = readDetails(ctx, st, root, groups[0])
+		e, err = ReadDetails(ctx, st, root, groups[0])
 	} else {
 		e, err = ReadVisible(ctx, st, root)
 	}

@@ -60,7 +60,7 @@ func (c Copies) withoutUnusedOffsets(take Findings, later []Handover) Findings {
 // group from one whose offsets were deleted. It returns none if records may be skipped in one of the moves,
 // or if the caller may not read them. The group's alarms then stay.
 func DeleteMoves(ctx context.Context, st registry.Store, root registry.Root, group string) ([]registry.Op, error) {
-	e, err := readDetails(ctx, st, root, group)
+	e, err := ReadDetails(ctx, st, root, group)
 	hasLoss := slices.ContainsFunc(e.Handovers(group), func(h Handover) bool {
 		withZooKeeper := h.From == ZooKeeper || h.To == ZooKeeper // the copier keeps the other moves
 		return h.Suspect() && withZooKeeper

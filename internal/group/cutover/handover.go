@@ -106,6 +106,48 @@ func (r Range) String() string {
 	return fmt.Sprintf("%s offsets %d to %d (%s)", safetext.Partition(r.Topic, r.Partition), r.From, r.To-1, r.Cause)
 }
 
+// Item returns the text that identifies the records of r when an operator accepts that they may be skipped. If a move makes
+// a danger come true, the move yields the same text as the danger, so the operator need not accept these records again.
+func (r Range) Item() string {
+	item := fmt.Sprintf("%s/%d %s %d", r.Topic, r.Partition, r.Cause, r.From)
+	switch r.Cause {
+	case NoOffset: // leave out r.From, which is the start of the log and so keeps changing
+		item = fmt.Sprintf("%s/%d %s", r.Topic, r.Partition, r.Cause)
+	case Larger: // the move may have either cause
+		item = fmt.Sprintf("%s/%d %s %d", r.Topic, r.Partition, NoCopy, r.From)
+	}
+	if r.More > 0 {
+		item += fmt.Sprint(" +", r.More)
+	}
+	if r.Warning != 0 {
+		item += fmt.Sprint(" @", r.Warning)
+	}
+	return item
+}
+
+// ResetToEarliest returns the words of the command that resets the partitions of ranges to the start of their logs.
+func ResetToEarliest(ranges []Range) string {
+	var words strings.Builder
+	for ofTopic := range safetext.Runs(ranges, func(a, b Range) bool { return a.Topic == b.Topic }) {
+		numbers := make([]string, len(ofTopic))
+		for i, r := range ofTopic {
+			numbers[i] = fmt.Sprint(r.Partition)
+		}
+		fmt.Fprintf(&words, "--topic %s:%s ", ofTopic[0].Topic, strings.Join(numbers, ","))
+	}
+	return "offsets reset " + words.String() + "--to-earliest --execute"
+}
+
+// A Take tells the copier what the old ZooKeeper knows about a group that is moving to Muster.
+type Take struct {
+	// LastCommit is the time of the group's last commit. It is zero if the group may have committed elsewhere since.
+	LastCommit time.Time
+	// Created returns when a partition was created, or the zero time if that is unknown.
+	Created func(registry.TopicPartition) time.Time
+	// Fence has the conditions for each write to the registry.
+	Fence []registry.Cond
+}
+
 // Findings lists the partitions in which a group may have skipped records, or may skip them at its next start.
 type Findings struct {
 	Causes map[Cause]int `json:"causes,omitempty"` // the number of affected partitions for each cause, including partitions not in Ranges
@@ -325,9 +367,9 @@ func (r Range) droppedBefore(h Handover) bool {
 	})
 }
 
-// readDetails reads the part of the cut-over's state that concerns one group's moves and its copies in
+// ReadDetails reads the part of the cut-over's state that concerns one group's moves and its copies in
 // Kafka. If the user may not read the keys, it returns an empty state and no error.
-func readDetails(ctx context.Context, st registry.Store, root registry.Root, group string) (Estate, error) {
+func ReadDetails(ctx context.Context, st registry.Store, root registry.Root, group string) (Estate, error) {
 	p := In(root)
 	ops := []registry.Op{
 		{Kind: registry.OpGet, Key: p.Sources(), Prefix: true},
@@ -350,6 +392,6 @@ func readDetails(ctx context.Context, st registry.Store, root registry.Root, gro
 
 // ReadHandovers reads a group's moves from the registry, oldest first; see Estate.Handovers.
 func ReadHandovers(ctx context.Context, st registry.Store, root registry.Root, group string) ([]Handover, error) {
-	e, err := readDetails(ctx, st, root, group)
+	e, err := ReadDetails(ctx, st, root, group)
 	return e.Handovers(group), err
 }

@@ -300,15 +300,7 @@ func (s standing) partitionsLackingOldOffset() (list []registry.TopicPartition) 
 // resetToEarliest returns the command that resets the partitions in found.Ranges to the start of their
 // logs. If there are more partitions than found.Ranges can list, the next survey names the rest.
 func (s subject) resetToEarliest(found cutover.Findings) string {
-	var words strings.Builder
-	for ranges := range safetext.Runs(found.Ranges, func(a, b cutover.Range) bool { return a.Topic == b.Topic }) {
-		numbers := make([]string, len(ranges))
-		for i, r := range ranges {
-			numbers[i] = fmt.Sprint(r.Partition)
-		}
-		fmt.Fprintf(&words, "--topic %s:%s ", ranges[0].Topic, strings.Join(numbers, ","))
-	}
-	return s.command("offsets reset " + words.String() + "--to-earliest --execute")
+	return s.command(cutover.ResetToEarliest(found.Ranges))
 }
 
 // staleNodes returns the partitions whose offsets Muster has deleted since the take, but which still have

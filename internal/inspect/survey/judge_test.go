@@ -439,7 +439,7 @@ var eachObstacle = []verdict{
 		next: "find who commits to Kafka", idle: true, moves: "intact"},
 	{name: "a running group commits to Kafka alone", given: all(runningHere, held, readsFromKafka(70)), at: AtMuster, next: migrate, needs: consumers, moves: "intact"},
 	{name: "a partition is added in ZooKeeper", given: all(resting, addedPartition(7)), at: AtZooKeeper, kinds: NoOffset,
-		says: take + ", and then muster offsets reset --topic t:1 --to-earliest", next: take, needs: zookeeper, idle: true},
+		says: take + "; unless they are newer than its last commit, then run muster offsets reset --topic t:1 --to-earliest", next: take, needs: zookeeper, idle: true},
 	{name: "an empty partition is added in ZooKeeper", given: all(resting, addedPartition(0)), at: AtZooKeeper, next: take, needs: zookeeper, idle: true},
 	{name: "a partition is added beside consumers in ZooKeeper", given: all(running, addedPartition(7)), at: AtZooKeeper, next: "roll to Muster", needs: zookeeper},
 	{name: "a return without an offset", given: all(running, returnedWithoutOffset), at: AtZooKeeper, kinds: Skipped, says: "no-offset",

@@ -109,7 +109,7 @@ var obstacleRules = []obstacleRule{
 		{subject.hasNotRunSinceTake, readFromStart + ifDead + "; otherwise run {accept}", "{earliest}"},
 		{otherwise, readFromStart + "; otherwise run {accept}", "{earliest}"}}},
 	{NoOffset, subject.findOldPartitionsWithoutOffset, []cure{
-		{otherwise, "to read them, run {take}, and then {earliest after take}" + ifDead, ""}}},
+		{otherwise, "to read them, run {take}; unless they are newer than its last commit, then run {earliest after take}" + ifDead, ""}}},
 	{StaleNode, subject.findStaleNodes, []cure{
 		{subject.hasConsumers, replaceStale, ""},
 		{otherwise, replaceStale + ifDead, ""}}},

@@ -72,14 +72,33 @@ func (m *machine) tryOptional(now time.Time) action {
 // start of the survey that has found no members.
 func (m *machine) awaitsLastCopy(asOf, now time.Time) bool {
 	tried := m.lastCopy.asOf.After(m.memberAt) && now.Sub(m.lastCopy.ended) < copyLasts
-	mustRetry := m.lastCopy.failed && len(m.others) > 0
-	if settled := tried && !mustRetry; settled || !m.hasCopies {
+	mustRetry := m.lastCopy.failed && len(m.others) > 0 && m.hasCopies
+	settled := tried && !mustRetry
+	hasWork := m.hasCopies || m.lacksOffsets()
+	if settled || !hasWork {
 		return false
 	}
 	if !m.awaitsCopier(now) {
 		m.copyDue = asOf
 	}
 	return true
+}
+
+// lacksOffsets reports whether the group has offsets in only some partitions of a topic. The copier may give the others the start of
+// their logs, but only while the group has no members. A client that waits at Kafka would start at the end of those logs.
+func (m *machine) lacksOffsets() bool {
+	counts := map[string]int32{}
+	for p, s := range m.offsets {
+		if s.offset >= 0 {
+			counts[p.Topic]++
+		}
+	}
+	for topic, n := range counts {
+		if n < m.partitions(topic) {
+			return true
+		}
+	}
+	return false
 }
 
 // awaitsCopier reports whether a copyLast is under way, or has just failed.

@@ -50,7 +50,7 @@ type daemon struct {
 	stalled time.Time
 	delayed bool // it has stood still since it began the action
 	flight  flight
-	rejoins []*flight
+	beside  []*flight // the actions that run beside the others
 	began   time.Time // of the survey under way
 	found   presence
 }
@@ -209,14 +209,14 @@ func (w *world) survey(i int) {
 // drive moves a daemon's actions one stage on.
 func (w *world) drive(i int) {
 	d := w.daemons[i]
-	d.rejoins = slices.DeleteFunc(d.rejoins, func(f *flight) bool { return w.fly(i, f) })
+	d.beside = slices.DeleteFunc(d.beside, func(f *flight) bool { return w.fly(i, f) })
 	if d.busy && !w.fly(i, &d.flight) {
 		return
 	}
 	d.delayed = false
 	for a := d.next(w.now); a.step != wait; a = d.next(w.now) {
-		if f := (flight{action: a, deadline: w.now.Add(a.limit)}); a.step == rejoin {
-			d.rejoins = append(d.rejoins, &f)
+		if f := (flight{action: a, deadline: w.now.Add(a.limit)}); a.step == rejoin || a.step == copyLast {
+			d.beside = append(d.beside, &f)
 		} else {
 			d.flight = f
 		}

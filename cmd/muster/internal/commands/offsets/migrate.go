@@ -167,6 +167,7 @@ func withMigrator(ctx context.Context, c *cli.Command, f func(context.Context, *
 			}
 			defer holder.Close()
 			m.Holder = holder
+			m.Logs = holder
 		}
 		return cl.ExplainKafka(c, f(ctx, cl, m))
 	})
