@@ -464,6 +464,7 @@ var verdictCases = map[string]func(*estate, *app){
 		e.wantFinish(true, "")
 	},
 	"a start at Kafka after its offsets have expired": func(e *estate, a *app) {
+		e.hidesRetention.Store(true) // otherwise the daemons commit them again
 		a.request(cutover.ActionTake)
 		a.migrate(migrate.Migrate, nil)
 		a.deploy(cutover.Kafka)

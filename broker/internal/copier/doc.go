@@ -12,6 +12,7 @@
 //	topics.go    the topics that a group has had offsets in
 //	plan.go      which offsets are written to Kafka and to the registry
 //	fill.go      the offsets for quiet and added partitions
+//	expiry.go    the offsets that Kafka has expired, which are committed again
 //	groups.go    which groups get copies
 //	pass.go      how the copier reads the facts about a group, and how it makes the planned writes
 //	logs.go      the start and end offsets of the logs, and the check of a consumer's offsets just before it starts
@@ -44,6 +45,7 @@
 //
 //	missing       Kafka has no offset. In phase registry it gets a copy if the offset key is due or the group has members,
 //	              unless the group is ignored. In phase dual it gets the registry's offset, during a hold.
+//	              An offset that Kafka has just expired is committed again.
 //	ownCopy       Kafka has a copy. The copy follows the offset key up and down, and is deleted with the offset key.
 //	onlyInKafka   Only Kafka has an offset. It is made lasting if the group had it when Muster took the group.
 //	smaller       Kafka's offset is smaller. In phase registry it is raised after a new commit at Muster, or if retention

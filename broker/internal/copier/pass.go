@@ -22,6 +22,7 @@ import (
 	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/kafka/upstreaminfo"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -263,6 +264,7 @@ const (
 // that are needed. Most failures are stored in the group's Copies.Problem, and pass returns only the other failures.
 func (t *term) pass(ctx context.Context, names []string, writes scope) (failure error) {
 	mayExpire := sync.OnceValue(func() bool { return t.opts.Holds.MayExpire(ctx) })
+	retention := sync.OnceValue(func() upstreaminfo.Retention { return t.readRetention(ctx) })
 	for part := range slices.Chunk(names, passBatch) {
 		list, err := t.gather(ctx, part)
 		if err == nil {
@@ -273,7 +275,7 @@ func (t *term) pass(ctx context.Context, names []string, writes scope) (failure 
 			return err
 		}
 		errs := make([]error, len(list))
-		contain.Each(len(list), maxWriters, func(i int) { errs[i] = t.update(ctx, list[i], writes, mayExpire) })
+		contain.Each(len(list), maxWriters, func(i int) { errs[i] = t.update(ctx, list[i], writes, mayExpire, retention) })
 		for i, f := range list {
 			t.sightings[f.name] = f.last
 			switch err, copying := cmp.Or(errs[i], f.failed), retrylog.Group("copying the offsets of", f.name); {
@@ -312,12 +314,15 @@ func (t *term) fillAll(ctx context.Context, list []*facts) error {
 }
 
 // update brings a group's copies in Kafka up to date, and remembers the resulting offsets in f.last for the next comparison.
-func (t *term) update(ctx context.Context, f *facts, writes scope, mayExpire func() bool) error {
+func (t *term) update(ctx context.Context, f *facts, writes scope, mayExpire func() bool, retention func() upstreaminfo.Retention) error {
 	if unknown := f.takenAt == 0 && f.before.Version == 0; unknown && (len(f.keys) == 0 || len(f.rows) == 0) {
 		return nil // nothing to copy: the group was never taken, and has no offsets in Kafka's topics yet
 	}
 	if failure := f.failure(); failure != nil {
 		return t.noteFailure(ctx, f, failure, writes)
+	}
+	if err := t.saveExpired(ctx, f, retention); err != nil {
+		return err
 	}
 	if len(f.before.Saved) > 0 {
 		return t.restoreSaved(ctx, f)
@@ -538,7 +543,7 @@ func (t *term) recommit(ctx context.Context, name string, lasting bool) error {
 	return cmp.Or(err, t.save(ctx, f, c, nil))
 }
 
-// restoreSaved repairs a failed "muster cutover recommit". It commits to Kafka each offset from the
+// restoreSaved repairs an expiry, or a failed "muster cutover recommit". It commits to Kafka each offset from the
 // backup in the registry that Kafka lacks.
 func (t *term) restoreSaved(ctx context.Context, f *facts) error {
 	present := map[registry.TopicPartition]bool{}
@@ -563,7 +568,10 @@ func (t *term) restoreSaved(ctx context.Context, f *facts) error {
 		// Kafka's own clients may now start without offsets. Clearing AtKafka makes the copier record their
 		// next start as a new move, and check it for skipped records.
 		c.AtKafka = false
-		return t.save(ctx, f, c, fmt.Errorf("offsets are missing after muster cutover recommit; stop the group's consumers: %v", err))
+		if !f.Taken { // otherwise the doubts from before that start must stay
+			c.Doubts = f.doubts(f.before, f.rows)
+		}
+		return t.save(ctx, f, c, fmt.Errorf("offsets are missing after an expiry or a muster cutover recommit; stop the group's consumers: %v", err))
 	}
 	c.Saved = nil
 	t.wake(f.name)

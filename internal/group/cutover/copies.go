@@ -99,7 +99,7 @@ type Copies struct {
 	LongestRestMs int64     `json:"longest_rest_ms,omitempty"` // the longest finished period without members or commits
 
 	// Saved is a backup of the group's offsets in Kafka, kept while "muster cutover recommit" deletes the
-	// group in Kafka and creates it again.
+	// group in Kafka and creates it again. It also has the offsets that Kafka has expired, until they are committed again.
 	Saved []SavedOffset `json:"saved,omitempty"`
 }
 

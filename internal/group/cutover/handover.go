@@ -125,6 +125,9 @@ func (r Range) Item() string {
 	return item
 }
 
+// MissingAtKafka is the name under which an operator accepts that Kafka has lost offsets of a group.
+const MissingAtKafka = "missing-at-kafka"
+
 // ResetToEarliest returns the words of the command that resets the partitions of ranges to the start of their logs.
 func ResetToEarliest(ranges []Range) string {
 	var words strings.Builder

@@ -10,6 +10,7 @@ import (
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/inspect/advice"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -59,13 +60,24 @@ func (c *checker) checkStranded(paths cutover.Paths) {
 // checkCopies finds the groups that may skip records if they start at Kafka, and offsets that are set aside.
 func (c *checker) checkCopies(paths cutover.Paths) {
 	for name, copies := range c.estate.Copies {
-		why := copies.Problem
-		if n := c.estate.OfReadTopics(name, copies.Doubts, time.Time{}).Causes[cutover.NoCopy]; n > 0 {
-			why = cmp.Or(why, "Kafka has expired or deleted "+safetext.Count(n, "offset"))
+		if copies.Passing || !c.estate.GetsCopies(name) || c.estate.Ignored.Match(name) {
+			continue
 		}
-		if why != "" && !copies.Passing && c.estate.GetsCopies(name) && !c.estate.Ignored.Match(name) {
-			f := c.find(CodeKafkaGroupUnknown, registry.KV{Key: paths.Copies(name)}, "group "+name+" lacks copies of its offsets in Kafka: "+why+"; see: muster cutover status")
-			f.Group = &name
+		doubts := c.estate.OfReadTopics(name, copies.Doubts, time.Time{})
+		missing := c.countUnaccepted(name, cutover.MissingAtKafka, doubts.Of(cutover.NoCopy))
+		// The registry has no offsets in these topics, so a recommit cannot bring them back.
+		lostTopics := doubts.Of(cutover.NoOffset).Without(func(r cutover.Range) bool { return !copies.Topics[r.Topic].Deleted })
+		lost := c.countUnaccepted(name, string(cutover.NoOffset), lostTopics)
+		migration := cmp.Or(c.groups[name], &keys.Group{}).Migration.Valid()
+		migrated := migration != nil && migration.Phase != registry.StorageRegistry
+		kv, why := registry.KV{Key: paths.Copies(name)}, "Kafka has expired or deleted "+safetext.Count(cmp.Or(missing, lost), "offset")
+		switch {
+		case missing > 0 && (migrated || copies.AtKafka):
+			c.suspect(CodeKafkaOffsetsMissing, kv, why+" of group "+name+"; run: "+advice.Commands{}.On("cutover recommit", name)).Group = &name
+		case lost > 0 && migrated && !copies.RestingSince.IsZero():
+			c.suspect(CodeKafkaOffsetsMissing, kv, why+" of group "+name+", which the registry lacks too; see: "+advice.Commands{}.On("cutover status", name)).Group = &name
+		case missing > 0, copies.Problem != "":
+			c.find(CodeKafkaGroupUnknown, kv, "group "+name+" lacks copies of its offsets in Kafka: "+cmp.Or(copies.Problem, why)+"; see: muster cutover status").Group = &name
 		}
 	}
 	for _, kv := range c.estate.Aside {
@@ -74,6 +86,15 @@ func (c *checker) checkCopies(paths cutover.Paths) {
 		f.Repair = deleteKey(kv)
 		f.Repair.Loses = "the offsets from before the topic's new id"
 	}
+}
+
+// countUnaccepted returns the number of partitions in found, or 0 if an operator has accepted all those that it lists.
+func (c *checker) countUnaccepted(group, finding string, found cutover.Findings) int {
+	isOpen := func(r cutover.Range) bool { return !c.estate.Accepted[group].Cover(finding, r.Item()) }
+	if !slices.ContainsFunc(found.Ranges, isOpen) {
+		return 0
+	}
+	return found.Count()
 }
 
 // waitsForZooKeeper reports whether the members of a group are meant to own nothing. If nothing

@@ -84,6 +84,7 @@ const (
 	CodeKafkaGroupKept         Code = "kafka-group-kept"
 	CodeKafkaGroupUnknown      Code = "kafka-group-unknown"
 	CodeKafkaOffsetsAhead      Code = "kafka-offsets-ahead"
+	CodeKafkaOffsetsMissing    Code = "kafka-offsets-missing"
 	CodeOffsetsSetAside        Code = "offsets-set-aside"
 	CodeTopicNotInKafka        Code = "topic-not-in-kafka"
 	CodeStandInWithoutMember   Code = "stand-in-without-member"

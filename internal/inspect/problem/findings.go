@@ -270,6 +270,12 @@ var ofDoctor = []Row{
 		Do:       "if the group must still read those records, stop it and run muster offsets migrate with --force backwards; otherwise use --force ahead",
 	},
 	{
+		Code:     "kafka-offsets-missing",
+		Severity: Warning,
+		Means:    "Kafka has expired or deleted offsets of a migrated group, so its next consumer there would skip records",
+		Do:       "stop the group, and run muster cutover recommit; if the registry lacks the offsets too, or the group does not need the records, follow the advice of muster cutover status",
+	},
+	{
 		Code:     "partition-without-leader",
 		Severity: Warning,
 		Means:    "a partition has no leader, so it cannot be written or read",

@@ -243,7 +243,7 @@ const (
 	StillHeld       = "still-held"
 	NotCopied       = "not-copied"
 	MayExpire       = "may-expire"
-	MissingAtKafka  = "missing-at-kafka"
+	MissingAtKafka  = cutover.MissingAtKafka
 	Bypassed        = "bypassed"
 	Skipped         = "may-have-skipped"
 	NoOffset        = "no-offset"
