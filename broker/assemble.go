@@ -6,6 +6,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/admin"
 	"github.com/muster-io/muster/broker/internal/alarms"
 	"github.com/muster-io/muster/broker/internal/api"
+	"github.com/muster-io/muster/broker/internal/clients"
 	"github.com/muster-io/muster/broker/internal/cluster"
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/coord/groupcoord"
@@ -44,7 +45,6 @@ func (d *Daemon) assemble() {
 	cfg := &d.cfg
 	d.store = &connectedStore{}
 	d.failures = retrylog.NewTracker(d.log)
-	d.drops = drops.New(d.metrics)
 	d.assembleGuard()
 	d.confirmer = &guard.Confirmer{Guard: d.guard, BrokerID: cfg.ID, Dir: d.dir, Failures: d.failures}
 	d.dialer = groupapi.NewDialer(d.store, cfg.Root)
@@ -69,6 +69,8 @@ func (d *Daemon) assemble() {
 		Store: d.store, Root: cfg.Root, Dir: d.dir, Fail: d.fail, Metrics: d.metrics, Logger: d.log, Failures: d.failures,
 		ExternalEtcd: len(cfg.Etcd.Endpoints) > 0, ExplicitRoot: cfg.ExplicitRoot,
 	})
+	d.clients = clients.New(clients.Options{BrokerID: cfg.ID, Store: d.store, Root: cfg.Root, VerifyCluster: d.registration.VerifyCluster, Failures: d.failures})
+	d.drops = drops.New(d.metrics, d.clients.NoteDrop)
 	maxLogs, _, _ := shareOpenFiles(openFileLimit())
 	d.logs = logs.New(logs.Options{
 		DataDir: cfg.DataDir, FS: cfg.FS, Disk: d.disk, RetentionCheck: cfg.RetentionCheck,
@@ -160,6 +162,9 @@ func (d *Daemon) newWireServer() *wire.Server {
 	count := hooks.OnConnect
 	hooks.OnConnect = func(remote string) { count(remote); d.offsets.Connected() }
 	hooks.OnProducerCutOff = d.noteCutOff
+	if d.kafka != nil { // only "muster cutover finish" asks about the clients without drops
+		hooks.OnReceive = d.noteRequest
+	}
 	srv := wire.New(wire.Options{Logger: d.log, Hooks: hooks, MaxConnections: connections,
 		MaxRequestMemory: requestMemory(memoryLimit())})
 	listen, advertise := d.listenerLists()
@@ -175,7 +180,8 @@ func (d *Daemon) newWireServer() *wire.Server {
 		Describer: d.coordinator, Transactions: d.transactions, Shares: d.shares, Locators: api.Locators{Group: d.host, Transaction: d.host, Share: d.shares},
 		Access: d.guard.Rights(), AccessEditor: d.accessEditor(),
 		Admin: topics, Agents: d.agents,
-		Quorum: d.client, Usage: d.metrics.Wire.Usage, Drops: d.drops, Observer: d.observer, Checkup: selfCheck{d}, Guard: d.metrics.Guard, Logger: d.log,
+		Quorum: d.client, Usage: d.metrics.Wire.Usage, SaveClients: d.clients.Save, Drops: d.drops,
+		Observer: d.observer, Checkup: selfCheck{d}, Guard: d.metrics.Guard, Logger: d.log,
 		OldOwners: survey.NewOwnersDesk(d.store, cfg.Root, cfg.ZooKeeperFrom, d.zooKeeperLogin),
 	})
 	d.zk.admin = options.Admin

@@ -116,7 +116,7 @@ func (e *estate) finishByNext() {
 			e.t.Fatalf("violation: following NEXT does not end: %v", ending.Reasons)
 		}
 		if strings.Contains(fmt.Sprint(ending.Reasons), cutover.OldClientFinding) {
-			_, err := survey.AcceptOldClients(e.ctx, e.store, "", survey.Decision{By: "operator"})
+			_, err := survey.AcceptClients(e.ctx, e.store, "", nil, survey.Decision{Finding: cutover.OldClientFinding, By: "operator"})
 			e.must(err)
 		}
 		if len(ending.Reasons) == 1 || round > 2 {

@@ -22,6 +22,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/alarms"
 	"github.com/muster-io/muster/broker/internal/backups"
 	"github.com/muster-io/muster/broker/internal/catalog"
+	"github.com/muster-io/muster/broker/internal/clients"
 	"github.com/muster-io/muster/broker/internal/cluster"
 	"github.com/muster-io/muster/broker/internal/coord/groupcoord"
 	"github.com/muster-io/muster/broker/internal/coord/groupmetrics"
@@ -39,7 +40,6 @@ import (
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/lostlogs"
 	"github.com/muster-io/muster/broker/internal/metric"
-	"github.com/muster-io/muster/broker/internal/oldclients"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/broker/internal/share/delivery"
 	"github.com/muster-io/muster/broker/internal/telemetry"
@@ -97,6 +97,7 @@ type Daemon struct {
 	registration  *registration.Registration
 	logs          *logs.Manager
 	failures      *retrylog.Tracker // of the work on the disk and in etcd; the upstream cluster has its own
+	clients       *clients.Keeper
 	drops         *drops.Table
 	state         *cluster.State
 	groupSettings *groupsettings.Table
@@ -117,7 +118,6 @@ type Daemon struct {
 
 	// These are nil without --kafka.
 	kafka          *upstream.Cluster
-	oldClients     *oldclients.Keeper
 	mirror         *mirror.Mirror
 	lanes          *produce.Lanes
 	windows        *fetchcache.Cache
@@ -269,6 +269,7 @@ func (d *Daemon) runParts(ctx context.Context) (err error) {
 		return err
 	}
 	d.work.Go(d.runBackups)
+	d.work.Go(func() { d.clients.Run(d.ctx) })
 	d.serve()
 	d.logListeners()
 	d.work.Go(d.observe)

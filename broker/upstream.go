@@ -8,14 +8,12 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/api"
-	"github.com/muster-io/muster/broker/internal/oldclients"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/broker/internal/upstream"
 	"github.com/muster-io/muster/broker/internal/upstream/fetchcache"
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
 	"github.com/muster-io/muster/broker/internal/upstream/mirror"
 	"github.com/muster-io/muster/broker/internal/upstream/produce"
-	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/oldzk"
 )
@@ -76,12 +74,6 @@ func (d *Daemon) assembleKafka() {
 	d.windows = fetchcache.New(fetchcache.Options{Kafka: d.kafka, Buffer: d.cfg.KafkaBuffer, Metrics: d.metrics, Logger: d.log})
 	d.lanes = produce.New(d.ctx, produce.Options{Kafka: d.kafka, Count: d.cfg.KafkaLanes, Metrics: d.metrics, Logger: d.log})
 	d.undo = append(d.undo, func() error { d.lanes.Close(); return nil })
-	d.oldClients = oldclients.New(oldclients.Options{Store: d.store, Root: d.cfg.Root, NoteAttempt: d.kafka.NoteAttempt})
-	d.metrics.Wire.NoteOld = func(clientID, remote string, failed bool) {
-		if !failed || d.cfg.ACLs != access.ModeEnforce { // a client without rights must not write to the registry
-			d.oldClients.Note(clientID, remote)
-		}
-	}
 }
 
 // checkKafkaCluster refuses a registry that belongs to another Kafka, or to none. It runs with and
@@ -122,7 +114,6 @@ func (d *Daemon) startKafka(ctx context.Context) (err error) {
 	d.work.Go(func() { d.mirror.Run(d.ctx) })
 	d.work.Go(func() { d.cutover.Run(d.ctx) })
 	d.work.Go(func() { d.copier.Run(d.ctx) })
-	d.work.Go(func() { d.oldClients.Run(d.ctx) })
 	return nil
 }
 
@@ -130,7 +121,6 @@ func (d *Daemon) startKafka(ctx context.Context) (err error) {
 func (d *Daemon) kafkaOptions(o api.Options) api.Options {
 	if d.kafka != nil {
 		o.ShareGroups = nil
-		o.SaveOldClients = d.oldClients.Save
 		o.Kafka = api.Kafka{Producer: d.lanes, Fetcher: d.windows, Topics: d.mirror, Holds: d.coordinator.KafkaHolds()}
 		o.Admin = d.mirror.Admin(o.Admin)
 		o.Transactions, o.Locators.Transaction = nil, nil // only Kafka's coordinator can write its markers

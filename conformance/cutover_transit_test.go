@@ -165,8 +165,6 @@ func TestTransitWithPauses(t *testing.T) {
 	r.awaitOutput("groups history billing", `moved .*from zookeeper to muster, intact`, `moved .*from muster to kafka, intact`)
 	guide.doWithStatus(1, "muster cutover finish --exceptions", `^each of the groups .*monthly, unmigrated is known to rest for long`)
 	guide.do(acceptRetention, `^accepted: short-retention: broker \d+ of Kafka has offsets.retention.minutes=1$`)
-	guide.doWithStatus(1, "muster cutover finish --exceptions", `Kafka 4 would refuse.*muster cutover accept .*--finding old-client --client `)
-	r.tool("cutover", "accept", "--finding", "old-client")
 	guide.do("muster cutover finish --exceptions", `^note: each of the groups monthly, unmigrated has never run at Kafka`, `^Muster may be switched off`)
 
 	r.daemons.stopAll()
@@ -188,7 +186,7 @@ func TestTransitWithoutAMigration(t *testing.T) {
 	e.awaitOutput("groups describe billing", `daemon \d+ holds the group`)
 	billing.rollToKafka()
 	e.awaitOutput("cutover verify", ` 0 with a gap, 0 unknown$`)
-	e.awaitOutput("cutover finish", `Kafka 4 would refuse.*muster cutover accept .*--finding old-client --client billing@`)
+	e.awaitOutput("cutover finish -o json", `"clients": \[\]`)
 }
 
 // A cut-over that the newest release has begun goes on after a rolling upgrade.

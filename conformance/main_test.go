@@ -27,7 +27,8 @@
 //	upstream_guide_test.go   follows docs/migrate.md; upstream_guide_kafka_test.go upgrades its Kafka, and guide_shell_test.go
 //	                  runs the commands of both guides
 //	cutover_test.go   groups roll from ZooKeeper to Muster and on to Kafka; cutover_run_test.go has their pods and judges them,
-//	                  and cutover_slips_test.go makes the usual mistakes; cutover_transit_test.go pauses between the steps
+//	                  and cutover_slips_test.go makes the usual mistakes; cutover_transit_test.go pauses between the steps,
+//	                  and cutover_finish_test.go forgets producers
 //	mirror_test.go    MirrorMaker 2 copies a group's offsets beside Muster's consumer
 //	apps_test.go      Spark, Flink and other released applications move to Muster; apps_storm_test.go has Storm
 //	replacement_test.go    the consumers of a running group are replaced one by one; replacement_run_test.go drives them, replacement_members_test.go

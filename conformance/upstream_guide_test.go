@@ -378,7 +378,7 @@ func TestFromZooKeeperToKafka4(t *testing.T) {
 	w.restoreOldConsumers()
 	w.do("muster cutover ignore 'console-consumer-*'")
 	w.do("muster cutover verify", `^billing .* zookeeper +muster +intact`)
-	w.doWithStatus(1, "muster cutover finish --exceptions", `billing has consumers at Muster`, `\(writes\)`)
+	w.doWithStatus(1, "muster cutover finish --exceptions", `billing has consumers at Muster`, `^producer console-producer@`)
 	w.doWithStatus(1, acceptRetention) // Kafka 4.4 tells the daemon that its retention is long
 	w.startDefaultConsumers()
 	commands.wantAllRun(t)

@@ -14,7 +14,7 @@ import (
 var ownNames = map[string][]string{
 	"admin":   {"delete_topics"},
 	"brokers": {"ids", "topics"},
-	"cluster": {"agents", "audit", "backup_turn", "closed_logs", "committers", "cutover", "daemons", "group_fence", "groups_origin", "id", "kafka",
+	"cluster": {"agents", "audit", "backup_turn", "clients", "closed_logs", "committers", "cutover", "daemons", "group_fence", "groups_origin", "id", "kafka",
 		"kept", "laxer", "losses", "opened_logs", "restored", "rotation"},
 	"config":       {"groups", "topics"},
 	"coordination": {"access", "access-progress"}, // and the internal topics

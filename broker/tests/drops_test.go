@@ -3,11 +3,14 @@
 package tests
 
 import (
+	"net/netip"
 	"regexp"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/wait"
 	"github.com/muster-io/muster/registry"
@@ -44,6 +47,29 @@ func TestDeniedProducerIsReported(t *testing.T) {
 	awaitDrop(t, d.HTTPAddress(), `TOPIC_AUTHORIZATION_FAILED.*client_id="shop".*users create old-clients --network 127.0.0.1.*topic="orders"`)
 	d.dial(d.Address(), nil).ask(&kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: new("hidden")}}})
 	awaitDrop(t, d.HTTPAddress(), `--operation write --topic hidden`)
+
+	// The address had no user so far. With one, its Produce requests reach the registry, and nothing else does.
+	must(t, d.editor.ChangeUser(t.Context(), "shop", func(u *access.User, _ bool) (bool, error) {
+		u.Networks = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
+		return true, nil
+	}))
+	d.dial(d.Address(), nil).ask(&kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: new("hidden")}}})
+	_, _ = d.dial(d.ListenerAddress("sasl_plaintext"), nil).try(&kmsg.MetadataRequest{})
+	awaitDrop(t, d.HTTPAddress(), `connection closed`)
+	sendAndLeave(t, d.Address(), withoutAcks("clicks", nil))
+	var stored []cutover.Client
+	wait.For(t, func() string {
+		var err error
+		stored, err = cutover.ReadClients(t.Context(), d.Registry(), "")
+		must(t, err)
+		if len(stored) == 0 {
+			return "no client is stored"
+		}
+		return ""
+	})
+	if len(stored) != 1 || len(stored[0].Drops) != 1 || stored[0].Drops[0].Topic != "clicks" {
+		t.Errorf("the registry has %+v", stored)
+	}
 }
 
 func TestProducerAtAPortWithLoginsIsReported(t *testing.T) {

@@ -40,6 +40,21 @@ func (a *Authorizer) authorize(c Client, op Operation, r Resource, binds bool) b
 // Binds reports whether a refusal of c is enforced.
 func (a *Authorizer) Binds(c Client) bool { return a.Enforce || c.Profile || c.IsViewer() }
 
+// IsStranger reports whether the daemon must store nothing about c's requests for records. That is so if c
+// may only look, and if the ACLs are enforced and c has neither a user nor a right on any topic.
+func (a *Authorizer) IsStranger(c Client) bool {
+	switch {
+	case a == nil || !a.Binds(c):
+		return false
+	case c.Agent || c.IsViewer():
+		return true
+	case c.Principal != "" && c.Principal != Anonymous:
+		return false
+	}
+	d := a.Table.DecideAny(c, Describe, TypeTopic)
+	return d.Principal == Anonymous && !d.Allowed
+}
+
 // For returns the Authorizer of c's requests.
 func (a *Authorizer) For(c Client) *Authorizer {
 	if a != nil && a.Off && !a.Binds(c) {

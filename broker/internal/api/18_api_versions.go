@@ -93,8 +93,10 @@ func (h *handlers) apiVersions(conn context.Context, r *wire.Request) wire.Answe
 	}
 	return func(ctx context.Context) (kmsg.Response, error) {
 		report := h.opts.Usage.Report()
-		if save := h.opts.SaveOldClients; save != nil {
-			if err := save(ctx); err != nil {
+		if save := h.opts.SaveClients; save != nil {
+			var err error
+			report.Latest, err = save(ctx)
+			if err != nil {
 				report.Unsaved = err.Error()
 			}
 		}

@@ -169,8 +169,8 @@ type Options struct {
 
 	// Usage is told what software clients say to be, and is told of to who asks. May be nil.
 	Usage *usage.Table
-	// SaveOldClients runs before Usage is told, so that the asker finds the old clients in the registry. May be nil.
-	SaveOldClients func(context.Context) error
+	// SaveClients runs before Usage is told, so that the asker finds the clients' records in the registry. May be nil.
+	SaveClients func(context.Context) (map[string]usage.Latest, error)
 
 	// Drops hears of the refusals that a producer cannot notice. May be nil.
 	Drops Drops

@@ -25,9 +25,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/internal/api"
+	"github.com/muster-io/muster/broker/internal/clients"
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/drops"
 	"github.com/muster-io/muster/broker/internal/wire"
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/kafka/checkup"
 	"github.com/muster-io/muster/internal/kafka/usage"
 	"github.com/muster-io/muster/internal/testkit/anyreq"
@@ -104,7 +106,7 @@ func serveEverything(t testing.TB, edits ...func(*api.Options)) (*wire.Server, *
 		Locators:         api.Locators{Group: tableGroups{}, Transaction: tableGroups{}},
 		Quorum:           fakeQuorum{},
 		Checkup:          fullDisk{},
-		Drops:            drops.New(prometheus.NewRegistry()),
+		Drops:            drops.New(prometheus.NewRegistry(), func(clients.Sender, cutover.Drop, time.Time) {}),
 		Usage:            usage.New(time.Now),
 	}
 	for i, v := 0, reflect.ValueOf(o); i < v.NumField(); i++ {

@@ -1,5 +1,8 @@
 // Package drops remembers the producers whose records a daemon has refused although they cannot notice it.
 // A producer with acks=0 gets no answer, so only the daemon can tell the operator of the loss.
+//
+// A Table has each drop for five minutes, for the critical alert. It passes the drops that persist on to the
+// client's record. The others must not reach the registry, because any stranger can cause them.
 package drops
 
 import (
@@ -15,12 +18,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/muster-io/muster/broker/internal/clients"
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/group/cutover"
 )
 
 const (
-	// Lasts is how long a drop is reported. A later success does not end that, because the records stay lost.
+	// Lasts is how long the Table has a drop. A later success does not end that, because the records stay lost.
 	Lasts = 5 * time.Minute
 	// maxRows bounds the table and its series. A further producer replaces the one whose drop is the oldest.
 	maxRows = 100
@@ -33,6 +38,8 @@ type Drop struct {
 	Topic          string // empty if the daemon has not read it
 	Err            error
 	Cure           string // empty for the usual one of Err's code
+	// Persists means that the request was a Produce of an admitted client.
+	Persists bool
 }
 
 // A subject is what one row is about.
@@ -43,19 +50,21 @@ type row struct {
 	why, cure string
 	count     int
 	last      time.Time
+	persists  bool
 }
 
 // A Table has the latest drops. It is safe for concurrent use, and a nil Table notes nothing.
 type Table struct {
-	desc *prometheus.Desc
+	desc    *prometheus.Desc
+	persist func(clients.Sender, cutover.Drop, time.Time)
 
 	mu   sync.Mutex
 	rows map[subject]*row
 }
 
-// New returns an empty Table, and registers its metric.
-func New(r prometheus.Registerer) *Table {
-	t := &Table{rows: map[subject]*row{}, desc: metric.Desc("wire_producer_drops",
+// New returns an empty Table, and registers its metric. persist gets the drops that persist, and must not block.
+func New(r prometheus.Registerer, persist func(clients.Sender, cutover.Drop, time.Time)) *Table {
+	t := &Table{persist: persist, rows: map[subject]*row{}, desc: metric.Desc("wire_producer_drops",
 		"Refusals that a producer cannot notice, until 5 minutes after its last one.", "client_id", "host", "topic", "cause", "cure")}
 	r.MustRegister(t)
 	return t
@@ -86,6 +95,10 @@ func (t *Table) Note(d Drop, now time.Time) {
 	r.cure = strings.ToValidUTF8(cmp.Or(d.Cure, cureOf(code)), "?")
 	r.count++
 	r.last = now
+	r.persists = d.Persists
+	if d.Persists {
+		t.persist(clients.Sender{ID: d.ClientID, Host: d.Host}, cutover.Drop{Topic: s.topic, Cause: cause, Why: r.why, Fix: r.cure}, now)
+	}
 }
 
 // clean bounds a client's text, and makes it fit for a label.
@@ -130,9 +143,13 @@ func (t *Table) Collect(to chan<- prometheus.Metric) {
 	}
 }
 
-// Texts describes each drop that lasts, with its client, topic, cause and cure.
+// Texts describes each recent drop that does not persist, with its client, topic, cause and fix. The status
+// takes the others from the registry, where an operator can accept them.
 func (t *Table) Texts(now time.Time) (texts []string) {
 	for _, r := range t.current(now) {
+		if r.persists {
+			continue
+		}
 		who := "a client"
 		if r.clientID != "" {
 			who = "client " + safetext.Name(r.clientID)

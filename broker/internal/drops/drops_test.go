@@ -12,7 +12,7 @@ import (
 )
 
 func TestDropLastsAfterItsLastRepeat(t *testing.T) {
-	table, start := New(prometheus.NewRegistry()), time.Now()
+	table, start := New(prometheus.NewRegistry(), nil), time.Now()
 	drop := Drop{ClientID: "shop", Host: "10.0.0.1", Topic: "orders", Err: fmt.Errorf("too large: %w", kerr.MessageTooLarge)}
 	table.Note(drop, start)
 	table.Note(drop, start.Add(time.Minute))
@@ -32,7 +32,7 @@ func TestDropLastsAfterItsLastRepeat(t *testing.T) {
 
 func TestTableIsBoundedAndKeepsTheLatest(t *testing.T) {
 	metrics, start := prometheus.NewPedanticRegistry(), time.Now()
-	table := New(metrics)
+	table := New(metrics, nil)
 	for i := range 3 * maxRows {
 		table.Note(Drop{ClientID: fmt.Sprint(i, "\xff\n", strings.Repeat("x", 30_000)), Topic: "\xfe", Err: errors.New("\x1b[2J")}, start.Add(time.Duration(i)))
 	}

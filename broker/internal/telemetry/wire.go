@@ -30,9 +30,6 @@ type Wire struct {
 	frames         *prometheus.CounterVec // by reason
 	Usage          *usage.Table
 	keys           [kmsg.MaxKey + 1]atomic.Pointer[keyMetrics]
-
-	// NoteOld, if set before the first request, gets the sender of each request that Kafka 4 would refuse.
-	NoteOld func(clientID, remote string, failed bool)
 }
 
 // maxVersions exceeds the number of versions of any request.
@@ -123,9 +120,6 @@ func (w *Wire) answer(key int16, resp kmsg.Response) (failed bool) {
 
 func (w *Wire) request(i wire.RequestInfo) {
 	w.Usage.Count(i.ClientID, i.Key, i.Version, i.Remote)
-	if w.NoteOld != nil && usage.Refused(i.Key, i.Version) {
-		w.NoteOld(i.ClientID, i.Remote, i.Failed || i.Err != nil)
-	}
 	k := w.key(i.Key)
 	result := wireOK
 	switch {

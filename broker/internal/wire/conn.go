@@ -290,6 +290,7 @@ func (c *conn) accept(size int) error {
 	} else {
 		c.producer.note(req)
 		c.peer.note(req)
+		call(c.srv.opts.Hooks.OnReceive, req)
 	}
 	req.soleCommit = req.Body.Key() == keyOffsetCommit && c.commits.Add(1) == 1
 	answer := handler(c.ctx, req)

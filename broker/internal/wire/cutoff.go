@@ -42,7 +42,11 @@ func (c *conn) reportCutOff(err error) {
 	badFrame := errors.Is(err, ErrFrameSize) || errors.Is(err, ErrHeader) || errors.Is(err, ErrBody) || errors.Is(err, ErrUnsupported)
 	loggedOut := errors.Is(err, errRevoked) || errors.Is(err, ErrSessionExpired)
 	withoutAcks := c.producer.role.Load() == roleNoAcks && (badFrame || loggedOut)
-	if hook != nil && (c.refusedProducer || withoutAcks) {
-		hook(c.remote, c.clientID, err)
+	switch {
+	case hook == nil:
+	case withoutAcks:
+		hook(c.remote, c.clientID, &c.client, err)
+	case c.refusedProducer:
+		hook(c.remote, c.clientID, nil, err)
 	}
 }

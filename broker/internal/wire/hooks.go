@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/access"
 )
 
 // Hooks tell what the server does: metrics and tests hang on them. A nil function
@@ -22,7 +24,11 @@ type Hooks struct {
 	OnRefused func(remote string)
 
 	// OnProducerCutOff: the server has closed the connection of a producer that may not notice the loss of its records.
-	OnProducerCutOff func(remote, clientID string, err error)
+	// client is nil if the listener has not admitted the producer.
+	OnProducerCutOff func(remote, clientID string, client *access.Client, err error)
+
+	// OnReceive: a request of an admitted client is about to go to its Handler. The hook must keep no part of it.
+	OnReceive func(*Request)
 
 	// OnAnswer: an answer is about to be sent. Whether the hook takes it for a failure
 	// is passed on to OnRequest; the answer itself is not, since it may be large, and

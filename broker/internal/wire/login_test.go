@@ -354,7 +354,7 @@ func TestOldProducerFromOutsideIsReported(t *testing.T) {
 		for _, clusterKey := range []bool{false, true} {
 			for req, want := range map[kmsg.Request]int{&kmsg.MetadataRequest{}: 1, &kmsg.ProduceRequest{}: 1, &kmsg.ApiVersionsRequest{}: 0} {
 				causes := make(chan error, 1)
-				g := serveGuarded(t, Options{Hooks: Hooks{OnProducerCutOff: func(_, _ string, err error) { causes <- err }}},
+				g := serveGuarded(t, Options{Hooks: Hooks{OnProducerCutOff: func(_, _ string, _ *access.Client, err error) { causes <- err }}},
 					Endpoint{Users: users, ClusterKey: clusterKey, Allow: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}})
 				c := g.dial()
 				_, _ = c.Write(kmsg.NewRequestFormatter().AppendRequest(nil, req, 1)) // the server does not read all of it

@@ -26,7 +26,7 @@
 //	copies/<group>     the copier's state (Copies) for a group that Muster has taken, or that began at Muster
 //	accepted/<group>   the findings about the group that an operator has accepted with "muster cutover accept"
 //	accepted-for-all   the accepted findings that concern all groups together
-//	clients/<id@host>  an OldClient, which has sent a request that Kafka 4 would refuse
+//	clients/<id@host>  a Client as Muster 0.10 stores it; see Paths.Clients for the current records
 //	recommitted        empty: "muster cutover recommit" has run, so a copier is needed to finish it, even without a cut-over
 //	recopy/<lease>     ephemeral: a Request to the copier
 package cutover
@@ -44,10 +44,12 @@ import (
 )
 
 // Paths builds the names of the etcd keys that store the state of a cut-over.
-type Paths struct{ base string }
+type Paths struct{ base, clients string }
 
 // In returns the Paths of the cut-over's keys in the registry at root.
-func In(root registry.Root) Paths { return Paths{root.Key("/cluster/cutover/")} }
+func In(root registry.Root) Paths {
+	return Paths{root.Key("/cluster/cutover/"), root.Key("/cluster/clients/")}
+}
 
 // These directories below /cluster/cutover/ hold many keys each, most of them one key for each group.
 const (
@@ -66,7 +68,8 @@ const (
 	DirAccepted = "accepted"
 	DirBypasses = "bypasses"
 	DirStarts   = "starts"
-	DirClients  = "clients"
+
+	DirOldClients = "clients"
 )
 
 func (p Paths) Prefix() string              { return p.base }
@@ -102,16 +105,20 @@ func (p Paths) Accepted(group string) string {
 	return p.ofGroup(DirAccepted, group)
 }
 
-// IsDetail reports whether a key is below DirCopies, DirMoves, DirBypasses, DirAside, DirAccepted, DirStarts or DirClients.
-// These keys are large or many, and they do not decide whether Muster or the old ZooKeeper has a group.
+// IsDetail reports whether a key is below DirCopies, DirMoves, DirBypasses, DirAside, DirAccepted, DirStarts or DirOldClients,
+// or is the record of a Client. These keys are large or many, and they do not decide whether Muster or the old ZooKeeper has a group.
 func (p Paths) IsDetail(key string) bool {
 	rest, ok := strings.CutPrefix(key, p.base)
 	dir, _, _ := strings.Cut(rest, "/")
-	return ok && slices.Contains([]string{DirCopies, DirMoves, DirBypasses, DirAside, DirAccepted, DirStarts, DirClients}, dir)
+	inDetailDir := ok && slices.Contains([]string{DirCopies, DirMoves, DirBypasses, DirAside, DirAccepted, DirStarts, DirOldClients}, dir)
+	return inDetailDir || strings.HasPrefix(key, p.clients)
 }
 
-func (p Paths) ofGroup(dir, group string) string {
-	return p.base + dir + "/" + strings.TrimSuffix(strings.TrimPrefix(registry.Root("").Group(group).Prefix(), "/consumers/"), "/")
+func (p Paths) ofGroup(dir, group string) string { return p.Dir(dir) + keyElement(group) }
+
+// keyElement escapes a name as the registry escapes that of a group.
+func keyElement(name string) string {
+	return strings.TrimSuffix(strings.TrimPrefix(registry.Root("").Group(name).Prefix(), "/consumers/"), "/")
 }
 
 // Locate splits a key of the cut-over into its directory and its group name. ok is false if the key belongs to no group.
@@ -273,8 +280,6 @@ type Estate struct {
 	Starts   map[string][]Start
 	// Accepted has the findings that an operator has accepted, by group; see Paths.Accepted.
 	Accepted map[string]Acceptances
-	// OldClients has the clients that Kafka 4 would refuse, also those that no longer count.
-	OldClients []OldClient
 
 	paths Paths
 }
@@ -333,8 +338,6 @@ func (p Paths) Parse(kvs []registry.KV) Estate {
 			e.Moves[group] = ParseMoves(kv)
 		case dir == DirBypasses:
 			e.Bypasses[group] = parseBypasses(kv)
-		case dir == DirClients:
-			e.OldClients = append(e.OldClients, parseOldClient(group, kv))
 		case dir == DirStarts:
 			if group, s, ok := p.parseStart(kv); ok {
 				e.Starts[group] = append(e.Starts[group], s)

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-io/muster/internal/base/contain"
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/daemons"
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/kafka/checkup"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
@@ -129,6 +130,12 @@ func (o *Observer) setZooKeeperOutage(why string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.health.zooKeeper = why
+}
+
+func (o *Observer) setDroppedClients(list []cutover.Client) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.health.dropped = list
 }
 
 func (o *Observer) outage() outage {

@@ -57,8 +57,9 @@ type watcher struct {
 	inbox   *inbox           // likewise
 	readErr error            // of a group, not reported yet
 
-	// The View sets these when keys of the cluster or of the cut-over have changed.
+	// The View sets these when keys of the cluster, of the cut-over or of the clients have changed.
 	clusterChanged, estateChanged atomic.Bool
+	clientsChanged                atomic.Bool
 	estateAt                      time.Time // when the cut-over's keys were last parsed
 	clusterDue                    time.Time // when those of the cluster may be parsed again
 
@@ -95,7 +96,8 @@ func (w *watcher) keeper() func(key string) bool {
 	return func(key string) bool {
 		path, ok := strings.CutPrefix(key, prefix)
 		if !ok {
-			return !estate.IsDetail(key) && (strings.HasPrefix(key, estate.Prefix()) || daemons.Needs(w.root, key))
+			ofCutover := strings.HasPrefix(key, estate.Prefix()) && !estate.IsDetail(key)
+			return ofCutover || strings.HasPrefix(key, estate.Clients()) || daemons.Needs(w.root, key)
 		}
 		if name, rest, _ := strings.Cut(path, "/"); strings.HasPrefix(rest, "offsets/") {
 			_, muted := w.muted.Load(name)
@@ -116,7 +118,7 @@ func (w *watcher) run(ctx context.Context) error {
 	keep := w.keeper()
 	limited, cancelList := context.WithTimeout(ctx, listLimit)
 	defer cancelList()
-	prefixes := append(daemons.Prefixes(w.root), cutover.In(w.root).Prefix())
+	prefixes := append(daemons.Prefixes(w.root), cutover.In(w.root).Prefix(), cutover.In(w.root).Clients())
 	view, err := registry.OpenView(limited, w.filtered, prefixes, registry.ViewOptions{Keep: keep}, w.noteView)
 	if errors.Is(err, registry.ErrPermission) {
 		view, err = registry.OpenView(limited, w.filtered, daemons.Prefixes(w.root), registry.ViewOptions{Keep: keep}, w.noteView)
@@ -132,6 +134,7 @@ func (w *watcher) run(ctx context.Context) error {
 	w.readCluster(view.Snapshot())
 	w.state.restart(names)
 	w.readEstate(view.Snapshot())
+	w.readDrops(view.Snapshot())
 	events := w.filtered.Watch(ctx, w.root.Groups(), revision+1, registry.WatchHints{Stream: registry.RandomStream()})
 	in, ended := &inbox{filled: make(chan struct{}, 1)}, make(chan error, 1)
 	w.inbox = in
@@ -173,6 +176,9 @@ func (w *watcher) run(ctx context.Context) error {
 		}
 		if time.Since(w.estateAt) >= heartbeat && w.estateChanged.Swap(false) { // thousands of groups may be moving
 			w.readEstate(view.Snapshot())
+		}
+		if w.clientsChanged.Swap(false) {
+			w.readDrops(view.Snapshot())
 		}
 		if w.allOrNothing && len(w.state.omitted) > 0 {
 			return errTooMany
@@ -295,17 +301,26 @@ func (w *watcher) readCluster(s registry.Snapshot) {
 }
 
 func (w *watcher) noteView(_ registry.Snapshot, events []registry.Event) {
-	estate := cutover.In(w.root).Prefix()
+	paths := cutover.In(w.root)
 	if len(events) == 0 { // the registry has been restored
 		w.clusterChanged.Store(true)
+		w.clientsChanged.Store(true)
 	}
 	for _, e := range events {
-		if strings.HasPrefix(e.Key, estate) {
+		switch {
+		case strings.HasPrefix(e.Key, paths.Prefix()):
 			w.estateChanged.Store(true)
-		} else {
+		case strings.HasPrefix(e.Key, paths.Clients()):
+			w.clientsChanged.Store(true)
+		default:
 			w.clusterChanged.Store(true)
 		}
 	}
+}
+
+func (w *watcher) readDrops(s registry.Snapshot) {
+	paths := cutover.In(w.root)
+	w.out.setDroppedClients(slices.DeleteFunc(paths.ParseClients(s.WithPrefix(paths.Clients())), func(c cutover.Client) bool { return len(c.Drops) == 0 }))
 }
 
 func (w *watcher) readEstate(s registry.Snapshot) {

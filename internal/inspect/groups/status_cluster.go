@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/daemons"
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/kafka/checkup"
 	"github.com/muster-io/muster/internal/kafka/millis"
@@ -35,6 +36,8 @@ type health struct {
 	since   map[troubleKey]time.Time
 	// zooKeeper says why no group of a cut-over can change sides, or is empty.
 	zooKeeper string
+	// dropped has the stored records of the clients with drops.
+	dropped []cutover.Client
 }
 
 // checked is the answer of one registration to a checkup.
@@ -180,7 +183,7 @@ func (h *health) status(now time.Time, o *Observation) (s clusterStatus) {
 		return s
 	}
 	since := map[troubleKey]time.Time{}
-	for _, sus := range h.suspicions(o) {
+	for _, sus := range append(h.suspicions(o), h.droppedRecords(now)...) {
 		key := troubleKey{sus.Kind, sus.Subject}
 		// A daemon that is killed falls silent first.
 		since[key] = cmp.Or(h.since[key], sus.Since, now)
@@ -259,9 +262,6 @@ func (h *health) suspicions(o *Observation) (list []suspicion) {
 		if a.Shortage != "" {
 			add(TroubleGroupRoom, "is short of room for new groups", a.Shortage)
 		}
-		if a.Dropped != "" {
-			add(TroubleDropped, "has dropped records", a.Dropped+"; then send those records again; this report ends 5 minutes after the last refusal")
-		}
 		if a.Foreign != "" {
 			add(TroubleLogsForeign, "keeps logs that the registry does not know", a.Foreign+"; bring back their registry or their topics (muster topics create --topic-id ID --partitions N), or delete them")
 		}
@@ -290,6 +290,38 @@ func (h *health) suspicions(o *Observation) (list []suspicion) {
 	if h.zooKeeper != "" {
 		t := Trouble{Kind: TroubleOldZooKeeper, What: "is out of reach", Why: h.zooKeeper}
 		list = append(list, suspicion{Report: Report{Subject: subjectZooKeeper, Trouble: t}})
+	}
+	return list
+}
+
+// droppedRecords returns a suspicion for each daemon that has dropped records. The drops of admitted clients come from the
+// registry, so they outlast the daemon. The daemon itself tells the others for five minutes.
+func (h *health) droppedRecords(now time.Time) (list []suspicion) {
+	const named = 3
+	stored, recent := map[int32][]string{}, map[int32]string{}
+	for _, c := range h.dropped {
+		for _, d := range c.OpenDrops(now) {
+			stored[d.Broker] = append(stored[d.Broker], d.Describe(c.Name))
+		}
+	}
+	for id := range h.daemons.Expected {
+		if a, _ := h.answer(id); a.Dropped != "" {
+			recent[id] = a.Dropped
+		}
+	}
+	ids := slices.AppendSeq(slices.Collect(maps.Keys(stored)), maps.Keys(recent))
+	slices.Sort(ids)
+	for _, id := range slices.Compact(ids) {
+		var parts []string
+		if texts := stored[id]; len(texts) > 0 {
+			parts = append(parts, safetext.More(strings.Join(texts[:min(len(texts), named)], "; "), len(texts)-named)+
+				"; then send those records again, and run: muster cutover accept --finding "+cutover.DroppedFinding)
+		}
+		if recent[id] != "" {
+			parts = append(parts, recent[id]+"; then send those records again; this report ends 5 minutes after the last refusal")
+		}
+		t := Trouble{Kind: TroubleDropped, What: "has dropped records", Why: strings.Join(parts, "; also ")}
+		list = append(list, suspicion{Report: Report{Subject: subjectOf(id), Trouble: t, Broker: &id}})
 	}
 	return list
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/internal/kafka/checkup"
 	"github.com/muster-io/muster/internal/testkit/brittle"
@@ -95,6 +96,31 @@ func TestStatusOfDaemons(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestStoredDropsOutlastTheirDaemonForEightDays(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		w, o := churn.New(0), groups.NewObserver()
+		put(t, w.Store, root.Broker(1), brokerRecord)
+		o.CheckWith(func(int32) (checkup.Report, error) { return checkup.Report{Dropped: "a stranger"}, nil })
+		runObserver(t, o, groups.ObserverOptions{Store: w.Store, Root: root})
+		at := time.Now().Add(2*time.Minute - cutover.ClientLasts - cutover.RewriteAfter).UTC()
+		drops := []cutover.Drop{{Topic: "a\nb", Broker: 1, Why: "too large", Fix: "raise it", First: at, Last: at}, {Broker: 7, First: at, Last: at}}
+		if err := cutover.StoreClients(t.Context(), w.Store, root, []cutover.Client{{Name: "shop@h", LastSeen: at, Drops: drops}}, 0); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		got := o.Latest().Status().Troubles
+		want := `client shop@h, topic "a\nb" (since ` + at.Format(time.RFC3339) + "): too large; raise it; then send those records again, " +
+			"and run: muster cutover accept --finding records-dropped; also a stranger"
+		if len(got) != 2 || !strings.HasPrefix(got[0].Why, want) || got[1].Subject != "daemon 7" || got[1].Kind != groups.TroubleDropped {
+			t.Errorf("got %+v", got)
+		}
+		time.Sleep(2 * time.Minute)
+		if got := o.Latest().Status().Troubles; len(got) != 1 || !strings.HasPrefix(got[0].Why, "a stranger") {
+			t.Errorf("after eight days: %+v", got)
+		}
+	})
 }
 
 func TestReserveOfTheQuorum(t *testing.T) {

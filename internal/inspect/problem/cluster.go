@@ -139,7 +139,7 @@ var ofCluster = []Row{
 		Code:     "records-dropped",
 		Severity: Error,
 		Means:    "a daemon has refused a producer that cannot notice it, as one with acks=0 or one of Kafka 0.8, so that producer's records are lost",
-		Do:       "apply the named cure, and send the records again; the problem ends 5 minutes after the last refusal, or with the daemon's restart",
+		Do:       "apply the named fix, send the records again, and run muster cutover accept --finding records-dropped; otherwise the problem lasts for eight days, but only for 5 minutes after a refused login or Metadata request, or a client without a user",
 		See:      "brokers describe BROKER",
 	},
 	{

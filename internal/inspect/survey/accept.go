@@ -41,7 +41,7 @@ var acceptable = map[string]func(subject) []string{
 
 // Acceptable returns the names of the findings that an operator can accept, sorted.
 func Acceptable() []string {
-	return slices.Sorted(slices.Values(slices.AppendSeq([]string{cutover.ShortRetention, cutover.OldClientFinding}, maps.Keys(acceptable))))
+	return slices.Sorted(slices.Values(slices.AppendSeq([]string{cutover.ShortRetention, cutover.OldClientFinding, cutover.DroppedFinding}, maps.Keys(acceptable))))
 }
 
 // warnedBy lists, for each cause of skipped records, the kinds of obstacle that warn of these records before a move skips them.

@@ -9,15 +9,11 @@ import (
 	"maps"
 	"reflect"
 	"slices"
-	"time"
-
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/inspect/doctor"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -73,6 +69,8 @@ type Ending struct {
 	NeverAtKafka []string    `json:"never_at_kafka"`
 	Accepted     []Accepted  `json:"accepted"`
 	Moves        []GroupMove `json:"moves"`
+	// Clients has all clients that may still need Muster, the producers first.
+	Clients []Client `json:"clients"`
 
 	// Notes has the entries of Unseen that name groups. The other entries are the same for every cluster.
 	Notes []string `json:"-"`
@@ -99,11 +97,13 @@ func (r *Result) Moves() []GroupMove {
 }
 
 // ListAccepted returns all findings that operators have accepted during the cut-over, sorted by group.
-func ListAccepted(e cutover.Estate) []Accepted {
+func ListAccepted(e cutover.Estate, clients []cutover.Client) []Accepted {
 	list := []Accepted{}
-	for _, c := range e.OldClients {
-		if c.Accepted != nil {
-			list = append(list, Accepted{Acceptance: *c.Accepted})
+	for _, c := range clients {
+		for _, a := range []*cutover.Acceptance{c.Accepted, c.DropsAccepted} {
+			if a != nil {
+				list = append(list, Accepted{Acceptance: *a})
+			}
 		}
 	}
 	for _, group := range slices.Sorted(maps.Keys(e.Accepted)) {
@@ -114,8 +114,8 @@ func ListAccepted(e cutover.Estate) []Accepted {
 	return list
 }
 
-// Finish answers whether Muster may be switched off. A client counts as still using Muster if a daemon has seen it within o.IdleAfter,
-// or within eight days if Kafka 4 would refuse it. By answering with its clients, a daemon has stored the latter in the registry.
+// Finish answers whether Muster may be switched off. A client needs Muster until it has been silent for o.IdleAfter,
+// unless it is replaced or accepted. By answering with its clients, each of the daemons has stored them in the registry.
 func Finish(ctx context.Context, o Options, daemons []doctor.BrokerClients) (*Ending, error) {
 	if id, err := registry.KafkaClusterID(ctx, o.Store, o.Root); err != nil || id == "" {
 		return nil, cmp.Or(err, errors.New("the daemons have no --kafka, so they store the records themselves"))
@@ -124,11 +124,18 @@ func Finish(ctx context.Context, o Options, daemons []doctor.BrokerClients) (*En
 	if err != nil {
 		return nil, err
 	}
+	clients, err := readClients(ctx, o.Store, o.Root, daemons)
+	if err != nil {
+		return nil, err
+	}
 	e := r.ending()
-	e.addClients(daemons, o.IdleAfter)
-	e.addOldClients(r.facts.estate.OldClients, r.facts.now)
-	e.Unseen = append(e.Unseen, fmt.Sprintf("a client that has been silent for %s, such as a rare producer, may still have Muster's address; "+
-		"one that Kafka 4 would refuse is missed only after eight days", o.IdleAfter))
+	e.Accepted = ListAccepted(r.facts.estate, clients)
+	daemonStarted := e.addDaemons(daemons)
+	e.addClients(r, clients, daemonStarted)
+	e.Unseen = append(e.Unseen, "a client that has been silent for eight days, such as a rare producer, may still have Muster's address")
+	if o.IdleAfter > cutover.ClientLasts {
+		e.Warnings = append(e.Warnings, "--idle-after is longer than the eight days for which the daemons remember a client")
+	}
 	sessions, _, err := registry.List(ctx, o.Store, keys.ZooKeeperPrefix(o.Root)+keys.ZooKeeperSessionsDir+"/", 0)
 	if err != nil {
 		return nil, fmt.Errorf("list the sessions at the ZooKeeper port: %w", err)
@@ -155,8 +162,8 @@ func (r *Result) ending() *Ending {
 		Warnings:     r.Warnings,
 		Unseen:       []string{},
 		NeverAtKafka: []string{},
-		Accepted:     ListAccepted(r.facts.estate),
 		Moves:        r.Moves(),
+		Clients:      []Client{},
 	}
 	e.addGroups(r)
 	e.addUnseen(r)
@@ -266,44 +273,5 @@ func (e *Ending) addGroups(r *Result) {
 	}
 	if r.NeededBy == nil {
 		e.Warnings = append(e.Warnings, "whether groups are left in ZooKeeper is unknown; see: muster cutover status --zookeeper")
-	}
-}
-
-// addClients adds reasons and warnings for the clients that have used the daemons. It counts only
-// clients that produce or fetch records, which leaves out Muster's own tools and daemons.
-func (e *Ending) addClients(daemons []doctor.BrokerClients, within time.Duration) {
-	var recent, earlier []string
-	for _, d := range daemons {
-		if d.Report == nil {
-			e.Reasons = append(e.Reasons, fmt.Sprintf("the clients of daemon %d are unknown: %s", d.ID, *d.Trouble))
-			continue
-		}
-		if age := time.Since(d.Report.Since); age < within {
-			e.Reasons = append(e.Reasons, fmt.Sprintf("daemon %d started only %s ago, so it may not have seen all clients", d.ID, age.Round(time.Second)))
-		}
-		if d.Report.Unsaved != "" {
-			e.Reasons = append(e.Reasons, fmt.Sprintf("the old clients of daemon %d are unknown, because it cannot store them: %s", d.ID, d.Report.Unsaved))
-		}
-		if d.Report.Others > 0 {
-			e.Reasons = append(e.Reasons, fmt.Sprintf("daemon %d has seen more clients than it can list; restart it", d.ID))
-		}
-		for _, c := range d.Report.Clients {
-			for _, v := range c.Versions {
-				verb := map[kmsg.Key]string{kmsg.Produce: "writes", kmsg.Fetch: "reads"}[kmsg.Key(v.Key)]
-				switch text := fmt.Sprintf("%s on %s (%s)", safetext.Name(c.ID), v.Host, verb); {
-				case verb == "" || c.ID == private.ClientOffsets:
-				case time.Since(v.LastSeen) < within:
-					recent = append(recent, text)
-				case verb == "writes" && !v.Refused: // addOldClients has the others
-					earlier = append(earlier, text)
-				}
-			}
-		}
-	}
-	if len(recent) > 0 {
-		e.Reasons = append(e.Reasons, fmt.Sprintf("clients have used the daemons within %s: %s; see: muster brokers clients", within, safetext.List(newSide(recent).Hosts, 10)))
-	}
-	if len(earlier) > 0 {
-		e.Warnings = append(e.Warnings, "check that these earlier producers have moved to Kafka: "+safetext.List(newSide(earlier).Hosts, 10))
 	}
 }

@@ -27,7 +27,8 @@ type Report struct {
 	Logs     string `json:"logs,omitempty"`      // which of its logs have failed, and why
 	// Replaced names the missing logs that it has replaced by empty ones within the last hour.
 	Replaced string `json:"replaced,omitempty"`
-	// Dropped names the producers whose records it has refused unnoticed in the last minutes, with causes and cures.
+	// Dropped names the producers whose records it has refused unnoticed in the last minutes, with causes and fixes.
+	// It leaves out the drops that the clients' records in the registry have.
 	Dropped string `json:"dropped,omitempty"`
 	// Foreign names the logs that it keeps although the registry does not know them, and their place.
 	Foreign string `json:"foreign,omitempty"`

@@ -20,9 +20,15 @@ func Ask(tags *kmsg.Tags) { tags.Set(Tag, []byte{}) }
 // Asked tells whether it is there.
 func Asked(tags *kmsg.Tags) bool { return kafkaclient.HasField(tags, Tag) }
 
+// answer is a Report with the field that no command prints.
+type answer struct {
+	Report
+	Latest map[string]Latest `json:"latest,omitzero"`
+}
+
 // Tell puts the answer into the tags of a response.
 func (r Report) Tell(tags *kmsg.Tags) error {
-	b, err := json.Marshal(r)
+	b, err := json.Marshal(answer{r, r.Latest})
 	if err != nil {
 		return fmt.Errorf("write the table of clients: %w", err)
 	}
@@ -36,8 +42,10 @@ func Told(tags *kmsg.Tags) (r Report, ok bool, err error) {
 	if !ok {
 		return r, false, nil
 	}
-	if err := json.Unmarshal(b, &r); err != nil {
+	var a answer
+	if err := json.Unmarshal(b, &a); err != nil {
 		return r, true, fmt.Errorf("read the table of clients: %w", err)
 	}
-	return r, true, nil
+	a.Report.Latest = a.Latest
+	return a.Report, true, nil
 }

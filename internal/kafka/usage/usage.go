@@ -227,8 +227,16 @@ type Report struct {
 	Clients []Client  `json:"clients"`
 	// Others is the number of requests of clients that have no place in the table.
 	Others int64 `json:"others"`
-	// Unsaved says why the registry may lack some of the clients that Kafka 4 would refuse. It is usually empty.
+	// Unsaved says why the registry may lack the records of some clients. It is usually empty.
 	Unsaved string `json:"unsaved,omitempty"`
+	// Latest completes those records, by their names. It is nil if the daemon is of Muster 0.10.
+	Latest map[string]Latest `json:"-"`
+}
+
+// Latest has the times of a client's last request, and of its last request to a group. The registry learns them only hourly.
+type Latest struct {
+	Request time.Time `json:"request"`
+	InGroup time.Time `json:"in_group,omitzero"`
 }
 
 // Client is what is known of a client id.

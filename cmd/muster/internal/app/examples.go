@@ -247,8 +247,8 @@ muster cutover recommit shop
 muster cutover recommit --match 'job-*'`,
 
 	"muster cutover finish": `
-# If a producer writes only once an hour
-muster cutover finish --idle-after 2h`,
+# Leave out the moves that are intact
+muster cutover finish --exceptions`,
 
 	"muster cutover return": `
 # After the group's consumers at Muster have stopped

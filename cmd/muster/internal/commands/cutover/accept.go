@@ -27,7 +27,7 @@ func acceptCommand() *cli.Command {
 	flags := []cli.Flag{
 		&cli.StringFlag{Name: "finding", Usage: "accept the loss or obstacle of this `NAME`: " + strings.Join(survey.Acceptable(), ", ")},
 		&cli.StringSliceFlag{Name: "move", Config: cmdline.Trimmed(), Usage: "with --finding " + survey.Skipped + ": only the move at `TIME`, as verify prints it in its advice"},
-		&cli.StringSliceFlag{Name: "client", Config: cmdline.Trimmed(), Usage: "with --finding " + cutover.OldClientFinding + ": only the client `ID@HOST`, as finish prints it; may be given more than once"},
+		&cli.StringSliceFlag{Name: "client", Config: cmdline.Trimmed(), Usage: "with --finding " + cutover.OldClientFinding + " or " + cutover.DroppedFinding + ": only the client `ID@HOST`, as finish or status prints it; may be given more than once"},
 		&cli.StringSliceFlag{Name: "former-topic", Config: cmdline.Trimmed(), Usage: "state that the groups no longer read `TOPIC`; may be given more than once"},
 		&cli.StringFlag{Name: "reason", Usage: "record `TEXT` as the reason"},
 		&cli.BoolFlag{Name: "undo", Usage: "remove the acceptance"},
@@ -37,7 +37,8 @@ func acceptCommand() *cli.Command {
 		Name: "accept", ArgsUsage: "[GROUP…]", Usage: "let a loss or an obstacle no longer fail verify and finish; without flags, list what is accepted",
 		Description: `It records who has accepted what, and when. A later loss or obstacle of the same kind fails again. No offset changes, and the
 copies go on. A former topic is no gap and no lag until a member subscribes to it again. The obstacle ` + cutover.ShortRetention + `
-is about all groups, and takes none as an argument. Nor does ` + cutover.OldClientFinding + `, which stays accepted until the client's next request.`,
+is about all groups, and takes none as an argument. Nor does ` + cutover.OldClientFinding + `, which stays accepted until the client's next request,
+nor ` + cutover.DroppedFinding + `, which ends that problem of muster status until the client's next drop, also without a cut-over.`,
 		Flags:  connect.Flags(append(flags, settings.ZooKeeperLoginFlags()...)...),
 		Action: acceptFinding,
 	}
@@ -55,8 +56,8 @@ func acceptFinding(ctx context.Context, c *cli.Command) error {
 	if err != nil {
 		return err
 	}
-	if d.Finding == cutover.OldClientFinding {
-		return acceptOldClients(ctx, c, d)
+	if survey.IsOfClients(d.Finding) {
+		return acceptClients(ctx, c, d)
 	}
 	if c.Bool("undo") {
 		return undoAcceptances(ctx, c, choice, d)
@@ -81,15 +82,15 @@ func decisionOf(c *cli.Command, choice eachgroup.Choice) (survey.Decision, error
 		return d, cmdline.WrongUse("--finding %s: want one of %s", safetext.Name(d.Finding), strings.Join(survey.Acceptable(), ", "))
 	case c.IsSet("move") && d.Finding != survey.Skipped:
 		return d, cmdline.WrongUse("--move needs --finding %s", survey.Skipped)
-	case c.IsSet("client") && d.Finding != cutover.OldClientFinding:
-		return d, cmdline.WrongUse("--client needs --finding %s", cutover.OldClientFinding)
+	case c.IsSet("client") && !survey.IsOfClients(d.Finding):
+		return d, cmdline.WrongUse("--client needs --finding %s or %s", cutover.OldClientFinding, cutover.DroppedFinding)
 	case slices.ContainsFunc(d.Items, func(id string) bool { _, err := time.Parse(time.RFC3339, id); return err != nil }):
 		return d, cmdline.WrongUse("--move: want a time such as 2026-05-01T12:00:00.000Z, as muster cutover verify prints it in its advice")
 	case len(d.Reason) > cutover.MaxReason:
 		return d, cmdline.WrongUse("--reason has %d bytes, and the limit is %d", len(d.Reason), cutover.MaxReason)
-	case d.Finding == cutover.OldClientFinding && hasGroups:
-		return d, cmdline.WrongUse("%s is about no group; name a client with --client", cutover.OldClientFinding)
-	case d.Finding == cutover.OldClientFinding:
+	case survey.IsOfClients(d.Finding) && hasGroups:
+		return d, cmdline.WrongUse("%s is about no group; name a client with --client", d.Finding)
+	case survey.IsOfClients(d.Finding):
 		d.Items = c.StringSlice("client")
 		return d, nil
 	case d.Finding == cutover.ShortRetention && hasGroups:
@@ -109,20 +110,20 @@ func decisionOf(c *cli.Command, choice eachgroup.Choice) (survey.Decision, error
 	return d, nil
 }
 
-func acceptOldClients(ctx context.Context, c *cli.Command, d survey.Decision) error {
+func acceptClients(ctx context.Context, c *cli.Command, d survey.Decision) error {
 	return connect.WithLimit(ctx, c, connect.LongLimit, func(ctx context.Context, cl *connect.Client) error {
 		if c.Bool("undo") {
-			list, err := survey.UnacceptOldClients(ctx, cl.Store, cl.Root, d.Items)
+			list, err := survey.UnacceptClients(ctx, cl.Store, cl.Root, d)
 			if err != nil {
 				return err
 			}
 			return showAcceptances(c, list, "no longer accepted")
 		}
-		// The question makes each daemon store the requests that it has seen. They would otherwise end the acceptance.
-		if _, err := doctor.Clients(ctx, cl.Store, cl.Root, nil); err != nil {
+		daemons, err := doctor.Clients(ctx, cl.Store, cl.Root, nil)
+		if err != nil {
 			return err
 		}
-		list, err := survey.AcceptOldClients(ctx, cl.Store, cl.Root, d)
+		list, err := survey.AcceptClients(ctx, cl.Store, cl.Root, daemons, d)
 		if err != nil {
 			return err
 		}
@@ -133,8 +134,12 @@ func acceptOldClients(ctx context.Context, c *cli.Command, d survey.Decision) er
 // readAccepted returns the Acceptances of the chosen groups, or all if none is chosen.
 func readAccepted(ctx context.Context, cl *connect.Client, choice eachgroup.Choice) ([]survey.Accepted, error) {
 	estate, err := cutover.Read(ctx, cl.Store, cl.Root)
+	if err != nil {
+		return nil, err
+	}
+	clients, err := cutover.ReadClients(ctx, cl.Store, cl.Root)
 	all := len(choice.Names) == 0 && !choice.ByPattern()
-	return slices.DeleteFunc(survey.ListAccepted(estate), func(a survey.Accepted) bool {
+	return slices.DeleteFunc(survey.ListAccepted(estate, clients), func(a survey.Accepted) bool {
 		chosen := a.Group != "" && (slices.Contains(choice.Names, a.Group) || choice.Patterns.Match(a.Group))
 		return !all && !chosen
 	}), err

@@ -25,10 +25,11 @@ func finishCommand() *cli.Command {
 	return &cli.Command{
 		Name: "finish", Usage: "say whether Muster may be switched off; the exit status is 1 if not",
 		Description: `It copies the offsets to Kafka once more, and changes no other offset. It fails while a group or a client needs Muster, while
-verify fails, and while Kafka's retention endangers a group. Its notes name the groups that it cannot judge. A client that
-Kafka 4 would refuse needs Muster for eight days after its last request, unless you accept it.`,
+verify fails, and while Kafka's retention endangers a group. Its notes name the groups that it cannot judge. A client needs
+Muster for eight days after its last request, unless you accept it, or it has only read for a group that has since moved to Kafka.`,
 		Flags: connect.Flags(append(settings.ZooKeeperLoginFlags(), exceptionsFlag(),
-			&cli.DurationFlag{Name: "idle-after", Value: time.Minute, Usage: "any client is in use for this long after it has read or written"})...),
+			&cli.DurationFlag{Name: "idle-after", Value: cutover.ClientLasts,
+				Usage: "a client needs Muster for this long after its last request; one that Kafka 4 would refuse always does for eight days"})...),
 		Action: finishCutover,
 	}
 }

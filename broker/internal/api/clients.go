@@ -8,11 +8,43 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/broker/internal/clients"
 	"github.com/muster-io/muster/broker/internal/drops"
 	"github.com/muster-io/muster/broker/internal/wire"
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/base/safetext"
+	"github.com/muster-io/muster/internal/kafka/usage"
 )
+
+// SenderOf returns the client of a request.
+func SenderOf(r *wire.Request) clients.Sender {
+	return clients.Sender{ID: r.ClientID, Host: withoutPort(r.Remote)}
+}
+
+// UseOf returns what a request shows of its client's need for the daemons. Muster's consumers, "muster consume" and "muster produce"
+// need them as any other client does. The other commands, the daemons, and a consumer's requests to its coordinator do not count.
+func UseOf(r *wire.Request) clients.Use {
+	u := clients.Use{Old: usage.Refused(r.Body.Key(), r.Body.GetVersion())}
+	switch req := r.Body.(type) {
+	case *kmsg.ProduceRequest:
+		u.Wrote = true
+	case *kmsg.FetchRequest:
+		u.Read = callerOf(r) != CallerTool // the tools read the times of records
+	case *kmsg.OffsetCommitRequest:
+		u.Group = req.Group
+	case *kmsg.JoinGroupRequest:
+		u.Group = req.Group
+	case *kmsg.HeartbeatRequest:
+		u.Group = req.Group
+	case *kmsg.ConsumerGroupHeartbeatRequest:
+		u.Group = req.Group
+	}
+	// Any program may have the id of one of Muster's clients, so its records count all the same.
+	if !u.Wrote && !u.Read && callerOf(r) != CallerKafkaClient {
+		return clients.Use{}
+	}
+	return u
+}
 
 // Drops hears of the refusals that a producer cannot notice.
 type Drops interface {
@@ -25,10 +57,11 @@ type dropNoter struct {
 	clientID string
 	client   access.Client
 	remote   string
+	produces bool // the request is a Produce
 }
 
 func (h *handlers) dropsOf(r *wire.Request) dropNoter {
-	return dropNoter{h, r.ClientID, r.Client, r.Remote}
+	return dropNoter{h, r.ClientID, r.Client, r.Remote, r.Body.Key() == int16(kmsg.Produce)}
 }
 
 func (n dropNoter) note(topic string, err error) {
@@ -36,6 +69,7 @@ func (n dropNoter) note(topic string, err error) {
 		return
 	}
 	d := drops.Drop{ClientID: n.clientID, Host: access.ClientAt(n.remote).Address.String(), Topic: topic, Err: err}
+	d.Persists = n.produces && !n.h.opts.Access.IsStranger(n.client)
 	if isDenial(err) && validTopic(topic) {
 		d.Cure = n.grantCommand(topic, d.Host)
 	}
