@@ -1,6 +1,7 @@
 package groupapi
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -146,6 +147,49 @@ func withoutAnswer(code int16) error {
 		return err
 	}
 	return ErrNoKafka
+}
+
+// KafkaOffsets are the offsets of a group in the Kafka behind the daemons.
+type KafkaOffsets struct {
+	Hold    Hold
+	Offsets map[registry.TopicPartition]Offset // as Fetch returns them
+
+	// Complete is false if the coordinator has not told the fields below.
+	Complete bool
+	Copies   []registry.TopicPartition // the partitions with copies of the registry's offsets
+	Marked   []string                  // the topics of which Muster has written all Offsets
+	Unserved []string                  // the topics with offsets that --kafka-topics leaves out
+}
+
+// FetchFromKafka is like Fetch for one group, but also tells what Fetch leaves out. It needs daemons with --kafka.
+func (c *Client) FetchFromKafka(ctx context.Context, group string) (in KafkaOffsets, err error) {
+	err = c.cluster.WithCoordinator(ctx, group, client.Transient, func(b *client.Broker) error {
+		req := &kmsg.DescribeGroupsRequest{Groups: []string{group}}
+		client.AskHoldWithOffsets(&req.UnknownTags)
+		res, err := req.RequestWith(ctx, b)
+		if err != nil || len(res.Groups) != 1 {
+			return cmp.Or(err, client.ErrNoAnswer)
+		}
+		in = KafkaOffsets{}
+		if hold, _ := client.ReadHold[client.Hold](&res.Groups[0].UnknownTags); hold.Offsets != nil {
+			in = KafkaOffsets{Complete: true, Marked: hold.Offsets.Marked, Unserved: hold.Offsets.Unserved}
+			for topic, numbers := range hold.Offsets.Copies {
+				for _, number := range numbers {
+					in.Copies = append(in.Copies, registry.TopicPartition{Topic: topic, Number: number})
+				}
+			}
+		}
+		in.Hold, err = holdOf(&res.Groups[0])
+		return cmp.Or(err, in.Hold.err())
+	})
+	if err != nil {
+		return in, fmt.Errorf("read group %s in Kafka: %w", group, err)
+	}
+	found, err := c.Fetch(ctx, group)
+	in.Offsets = found[group]
+	// A commit between the two requests may have replaced a copy.
+	in.Copies = slices.DeleteFunc(in.Copies, func(p registry.TopicPartition) bool { _, replaced := in.Offsets[p]; return replaced })
+	return in, err
 }
 
 // Release makes the holder leave the group in Kafka, so that clients of Kafka can go on at its

@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/group/authority"
+	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/placement"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -35,6 +36,29 @@ type Deleted struct {
 	Migration bool `json:"migration"`
 	// Unmatched has the topics of Deletion.Only in which nothing was selected.
 	Unmatched []string `json:"unmatched,omitempty"`
+	InKafka
+}
+
+// InKafka is what a deletion has done in the Kafka behind the daemons.
+type InKafka struct {
+	// Lines has the deleted offsets as the lines of a file that Parse reads, because no backup has them.
+	Lines []string `json:"deleted_in_kafka,omitempty"`
+	// Left has the topics whose offsets stay, because they may be another application's.
+	Left []string `json:"left_in_kafka,omitempty"`
+}
+
+// DoneInKafka returns the result of a deletion that has been executed.
+func DoneInKafka(group string, d kafkagroup.Deletion) InKafka {
+	done := InKafka{Left: d.Left}
+	var lines []Line
+	for p, offset := range d.Own {
+		lines = append(lines, Line{Group: group, Topic: p.Topic, Partition: p.Number, Offset: offset})
+	}
+	sortLines(lines)
+	for _, l := range lines {
+		done.Lines = append(done.Lines, FormatLines.line(l))
+	}
+	return done
 }
 
 // whole tells whether nothing is to be left that a migration record would speak of.
@@ -62,27 +86,41 @@ func (s Stores) Delete(ctx context.Context, d Deletion) (*Deleted, error) {
 	if d.From.Registry {
 		inRegistry = slices.Concat(only.chosen(maps.Keys(g.registry)), only.chosen(maps.Keys(g.unreadable)), only.chosen(maps.Keys(g.emptyKeys)))
 	}
+	var kafka *kafkagroup.Deletion
 	if d.From.Topic {
+		if kafka, err = s.planInKafka(ctx, g, only); err != nil {
+			return nil, err
+		}
 		inTopic = only.chosen(maps.Keys(g.topic))
 	}
+	var done InKafka
+	if kafka != nil {
+		done = DoneInKafka(d.Group, *kafka)
+	}
+	stays := func(p registry.Partition) bool { return slices.Contains(done.Left, p.Topic) }
+	selected := slices.Concat(inRegistry, inTopic)
+	inTopic = slices.DeleteFunc(inTopic, stays)
 	recorded := d.whole() && g.movedAt != 0
 	topicKnown := s.Topic != nil || s.Unborn
 	losesOffset := func(p registry.Partition) bool {
 		leftInRegistry := !d.From.Registry && g.registry[p].Offset > 0
-		leftInTopic := !d.From.Topic && g.topic[p].Offset > 0
+		leftInTopic := (!d.From.Topic || stays(p)) && g.topic[p].Offset > 0
 		return only.selects(p) && topicKnown && !leftInRegistry && !leftInTopic
 	}
 	marked := slices.ContainsFunc(g.lostLogs, func(k keys.Key[keys.LostLog]) bool { return losesOffset(k.Partition) })
 	if len(inRegistry)+len(inTopic) == 0 && !recorded && !marked {
+		if len(done.Left) > 0 {
+			return nil, fmt.Errorf("nothing is deleted: %s", kafkagroup.LeftText(d.Group, done.Left))
+		}
 		return nil, fmt.Errorf("delete offsets of group %s from %s: %w", d.Group, d.From, ErrNotFound)
 	}
 	if runs && d.From.Topic && s.Topic != nil && (len(g.members) == 0 || len(inTopic) > 0) {
 		// Only the coordinator knows the topics of Kafka clients, so it must agree before any key goes.
-		if err := s.deleteCommits(ctx, d, slices.Concat(inTopic, inRegistry)); err != nil {
+		if err := s.deleteCommits(ctx, d, slices.DeleteFunc(slices.Clone(selected), stays), kafka); err != nil {
 			return nil, fmt.Errorf("%w; any other offsets that were selected may be gone from the topic; stop the members that read that topic, and run it again", err)
 		}
 	}
-	out := &Deleted{Group: d.Group, Unmatched: unmatched(d.Only, slices.Concat(inRegistry, inTopic))}
+	out := &Deleted{Group: d.Group, Unmatched: unmatched(d.Only, selected)}
 	if d.From.Registry {
 		n := 0
 		out.Registry = &n
@@ -94,12 +132,12 @@ func (s Stores) Delete(ctx context.Context, d Deletion) (*Deleted, error) {
 		}
 	}
 	if d.From.Topic && !runs {
-		if err := s.deleteCommits(ctx, d, inTopic); err != nil {
+		if err := s.deleteCommits(ctx, d, inTopic, kafka); err != nil {
 			return out, fmt.Errorf("after %d offsets were deleted from the registry: %w", len(inRegistry), err)
 		}
 	}
 	if d.From.Topic {
-		out.InTopic = new(len(inTopic))
+		out.InTopic, out.InKafka = new(len(inTopic)), done
 	}
 	if d.From.Registry { // a reader of the topic's offset writes the record before it has a key
 		for part := range slices.Chunk(inTopic, deleteBatch) {
@@ -118,6 +156,21 @@ func (s Stores) Delete(ctx context.Context, d Deletion) (*Deleted, error) {
 		out.Migration = recorded
 	}
 	return out, nil
+}
+
+// planInKafka sorts the selected offsets of a group in Kafka. It returns nil without --kafka.
+func (s Stores) planInKafka(ctx context.Context, g *groupOffsets, only selector) (*kafkagroup.Deletion, error) {
+	if inKafka, err := s.inKafka(ctx); !inKafka || s.Topic == nil {
+		return nil, err
+	}
+	in, err := s.Topic.FetchFromKafka(ctx, g.group)
+	if err != nil {
+		return nil, err
+	}
+	maps.DeleteFunc(in.Offsets, func(p registry.TopicPartition, _ groupapi.Offset) bool { return !only.selects(g.named(p)) })
+	in.Unserved = slices.DeleteFunc(in.Unserved, func(topic string) bool { return !only.selects(registry.Partition{Topic: topic, Number: wholeTopic}) })
+	plan, err := kafkagroup.PlanDeletion(ctx, s.Registry, s.Root, g.group, g.keys, in)
+	return &plan, err
 }
 
 func (d Deletion) ignored() []authority.Cause {
@@ -294,14 +347,15 @@ func (s Stores) deleteIfUnused(ctx context.Context, g *groupOffsets, list []stri
 }
 
 // deleteCommits removes what the topic has. With all of its offsets the group goes too.
-func (s Stores) deleteCommits(ctx context.Context, d Deletion, list []registry.Partition) error {
-	if len(list) == 0 {
-		return nil
-	}
+func (s Stores) deleteCommits(ctx context.Context, d Deletion, list []registry.Partition, kafka *kafkagroup.Deletion) error {
 	var err error
-	if len(d.Only) == 0 {
+	switch {
+	case len(list) == 0:
+	case len(d.Only) == 0 && kafka != nil:
+		err = kafka.Execute(ctx, s.Topic, d.Group)
+	case len(d.Only) == 0:
 		err = s.Topic.DeleteGroup(ctx, d.Group)
-	} else {
+	default:
 		var partitions []registry.TopicPartition
 		seen := map[registry.TopicPartition]bool{}
 		for _, p := range list {

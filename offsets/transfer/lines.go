@@ -85,6 +85,9 @@ func (l Line) home() int32 {
 // partialMark is the first line of an incomplete export.
 const partialMark = "# incomplete export"
 
+// TopicMark is a comment that sends the lines after it to the store "topic".
+const TopicMark = "# store: topic"
+
 // noLogMetadata marks a checkpoint in JSON, where an offset in the registry has no other metadata.
 // The other formats have no place for the mark.
 const noLogMetadata = "muster:no-log"
@@ -107,9 +110,13 @@ func Write(w io.Writer, f Format, lines []Line) error {
 	}
 	b := bufio.NewWriter(w)
 	for _, l := range lines {
-		fmt.Fprintf(b, "/consumers/%s/offsets/%s/%s:%d\n", f.element(l.Group), f.element(l.Topic), f.partition(l), l.Offset)
+		fmt.Fprintln(b, f.line(l))
 	}
 	return b.Flush()
+}
+
+func (f Format) line(l Line) string {
+	return fmt.Sprintf("/consumers/%s/offsets/%s/%s:%d", f.element(l.Group), f.element(l.Topic), f.partition(l), l.Offset)
 }
 
 // element spells a name: escaped as in the registry's keys, or for 0.8.2 as it is,

@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/base/textfile"
+	"github.com/muster-io/muster/registry"
 )
 
 // acceptedForms follows the error for a file of an unknown form.
@@ -210,7 +211,7 @@ var trailingComment = regexp.MustCompile(`(/offsets/[^:]*:\s*\d+)\s+#.*`)
 // readLines reads paths with offsets. If the first line that is no comment has no path, it reads a table.
 func (p *parser) readLines(in *lineReader) {
 	empty := 0 // the first empty line, until an offset follows it
-	begun := false
+	begun, store := false, ""
 	for !p.givesUp(in.offset, 0, in.source) && in.next() {
 		line := strings.TrimSpace(in.text)
 		isContent := line != "" && line[0] != '#'
@@ -225,6 +226,8 @@ func (p *parser) readLines(in *lineReader) {
 			p.bad.add(in.source(), errors.New("it is longer than 64 KiB"))
 		case line == partialMark:
 			p.bad.add(in.source(), fmt.Errorf("%w; delete this line to use the rest", errPartial))
+		case line == TopicMark:
+			store = registry.StorageTopic
 		case line == "" && empty == 0:
 			empty = in.number
 		case isContent:
@@ -243,7 +246,7 @@ func (p *parser) readLines(in *lineReader) {
 				continue
 			}
 			l, err := ParseLine(line)
-			l.Source = source
+			l.Source, l.Store = source, store
 			p.bad.add(source, err)
 			p.addLine(l)
 		}

@@ -90,8 +90,8 @@ type Topic interface {
 	DescribeClassic(ctx context.Context, groups ...string) map[string]groupapi.Classic
 	Commit(ctx context.Context, group string, list map[registry.TopicPartition]groupapi.Offset) error
 	Replace(ctx context.Context, group string, list map[registry.TopicPartition]groupapi.Offset, seen map[registry.TopicPartition]int64) (changed []registry.TopicPartition, err error)
-	DeleteOffsets(ctx context.Context, group string, list []registry.TopicPartition) error
-	DeleteGroup(ctx context.Context, group string) error
+	FetchFromKafka(ctx context.Context, group string) (groupapi.KafkaOffsets, error)
+	kafkagroup.Deleter
 	Topics(ctx context.Context, names ...string) (map[string]int32, error)
 	TopicIDs(ctx context.Context) (map[string]uuid.UUID, error)
 }

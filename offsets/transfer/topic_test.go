@@ -101,6 +101,10 @@ func (t *topic) DeleteOffsets(_ context.Context, group string, list []registry.T
 	return nil
 }
 
+func (t *topic) FetchFromKafka(context.Context, string) (groupapi.KafkaOffsets, error) {
+	return groupapi.KafkaOffsets{}, groupapi.ErrNoKafka
+}
+
 func (t *topic) DeleteGroup(_ context.Context, group string) error {
 	delete(t.groups, group)
 	return nil

@@ -50,7 +50,7 @@ func (h *handlers) describeGroups(_ context.Context, r *wire.Request) wire.Answe
 		may := h.rightsOf(r)
 		found, err := describeOnce(ctx, may, req.Groups, func(ctx context.Context, names []string) ([]kmsg.DescribeGroupsResponseGroup, []error) {
 			if h.asksHolder(&req.UnknownTags) {
-				return h.opts.Kafka.Holds.DescribeHolds(ctx, names)
+				return h.opts.Kafka.Holds.DescribeHolds(ctx, names, client.AskedOffsets(&req.UnknownTags))
 			}
 			return h.opts.Describer.DescribeGroups(ctx, names, ownView)
 		}, describedBytes)

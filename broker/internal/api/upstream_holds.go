@@ -14,7 +14,7 @@ import (
 // have the answers in a private tagged field.
 type KafkaHolds interface {
 	// DescribeHolds returns an entry or an error for each name, which says who is in that group.
-	DescribeHolds(ctx context.Context, names []string) ([]kmsg.DescribeGroupsResponseGroup, []error)
+	DescribeHolds(ctx context.Context, names []string, withOffsets bool) ([]kmsg.DescribeGroupsResponseGroup, []error)
 	// ReleaseGroup leaves the group to clients of Kafka, and returns a LeaveGroup response.
 	ReleaseGroup(ctx context.Context, name string) (kmsg.Response, error)
 }

@@ -493,9 +493,10 @@ func migrateTopicWithoutLog(g frontedGroup) {
 }
 
 func changeWithoutRights(g frontedGroup) {
-	g.commit(g.kafka.ListenAddrs(), 3, 4)
+	g.setInRegistry(3, 4)
+	g.offsets(0, "migrate G")
 	g.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit, kmsg.DeleteGroups}, Group: g.name, Err: kerr.GroupAuthorizationFailed, Count: -1})
-	g.offsets(1, "delete G", "Kafka denies this to the daemons' user")
+	g.offsets(1, "delete G --store topic", "Kafka denies this to the daemons' user")
 	g.offsets(1, "reset G --to-earliest --execute", "Kafka denies this to the daemons' user")
 	g.inKafka("[3 4], 0 members")
 }

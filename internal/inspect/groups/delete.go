@@ -24,9 +24,12 @@ var ErrLiveMembers = errors.New("group has registered members")
 type Deleted struct {
 	Keys    int64 // of the registry
 	InTopic bool  // whether the topic had it
+	// Kafka has what was deleted in Kafka, and what was left there. It is zero without --kafka.
+	Kafka kafkagroup.Deletion
 }
 
-// Delete removes a group with all its keys, its settings included, and from the topic.
+// Delete removes a group with all its keys, its settings included, and from the topic. With --kafka, the offsets
+// that may be another application's stay.
 // A group with members is refused and left as it is; one that does not exist is
 // ErrNotFound.
 //
@@ -44,8 +47,7 @@ func Delete(ctx context.Context, st registry.Store, root registry.Root, group st
 		return d, err
 	}
 	if topic != nil {
-		err = topic.DeleteGroup(ctx, group)
-		d.InTopic = err == nil
+		d, err = deleteFromTopic(ctx, st, root, group, topic)
 		switch {
 		case errors.Is(err, groupapi.ErrInUse):
 			if c := askCoordinators(ctx, topic, group)[group]; len(c.Members) > 0 {
@@ -61,10 +63,47 @@ func Delete(ctx context.Context, st registry.Store, root registry.Root, group st
 	if err != nil {
 		return d, err
 	}
-	if keys == 0 && !d.InTopic {
-		return d, fmt.Errorf("%w: %s", ErrNotFound, group)
+	switch {
+	case keys > 0 || d.InTopic:
+		return d, nil
+	case len(d.Kafka.Left) > 0:
+		return d, fmt.Errorf("nothing is deleted: %s", kafkagroup.LeftText(group, d.Kafka.Left))
 	}
-	return d, nil
+	return d, fmt.Errorf("%w: %s", ErrNotFound, group)
+}
+
+func deleteFromTopic(ctx context.Context, st registry.Store, root registry.Root, group string, topic Topic) (Deleted, error) {
+	kafka, err := registry.KafkaClusterID(ctx, st, root)
+	if err != nil {
+		return Deleted{}, fmt.Errorf("delete group %s: %w", group, err)
+	}
+	if kafka == "" {
+		err := topic.DeleteGroup(ctx, group)
+		return Deleted{InTopic: err == nil}, err
+	}
+	// The coordinator would refuse only the offsets of the members' topics.
+	if _, err := noKafkaMembers(ctx, st, root, group); err != nil {
+		return Deleted{}, fmt.Errorf("delete group %s: %w", group, err)
+	}
+	in, err := topic.FetchFromKafka(ctx, group)
+	if err != nil {
+		return Deleted{}, err
+	}
+	kvs, _, err := registry.List(ctx, st, root.Group(group).Prefix(), 0)
+	if err != nil {
+		return Deleted{}, fmt.Errorf("read group %s: %w", group, err)
+	}
+	plan, err := kafkagroup.PlanDeletion(ctx, st, root, group, keys.Parse(root, group, kvs), in)
+	switch {
+	case err != nil || !plan.ChangesKafka():
+		return Deleted{Kafka: plan}, err
+	case in.Hold.Taken():
+		return Deleted{}, fmt.Errorf("group %s: %w in Kafka: %s; %s", group, groupapi.ErrInUse, in.Hold.Clients(), client.StopAdvice)
+	}
+	if err := plan.Execute(ctx, topic, group); err != nil {
+		return Deleted{}, err
+	}
+	return Deleted{InTopic: true, Kafka: plan}, nil
 }
 
 // permitDeletion leaves Kafka members to noKafkaMembers, because a protocol key may be left over.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -17,7 +18,8 @@ type Topic interface {
 	DescribeClassic(ctx context.Context, groups ...string) map[string]groupapi.Classic
 	DescribeShares(ctx context.Context, deadLetters int, groups ...string) map[string]groupapi.Shares
 	Holds(ctx context.Context, groups ...string) (map[string]groupapi.Hold, error)
-	DeleteGroup(ctx context.Context, group string) error
+	FetchFromKafka(ctx context.Context, group string) (groupapi.KafkaOffsets, error)
+	kafkagroup.Deleter
 }
 
 // ErrUnknownOffsets is wrapped by the errors with which Survey and Describe report a

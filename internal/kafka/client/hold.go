@@ -15,7 +15,8 @@ import (
 // Private tagged fields that only daemons with --kafka read.
 const (
 	// TagHold is empty at the top of a request. In DescribeGroups it asks for the Hold of each
-	// group, which the response has as JSON in the same field of that group. In a LeaveGroup
+	// group, which the response has as JSON in the same field of that group. With any content, it
+	// asks for Hold.Offsets too. In a LeaveGroup
 	// without members it asks the daemon to release the group, and the response has a Release.
 	// In a response to ListGroups it has an Unlisted.
 	TagHold = private.TagHold
@@ -41,6 +42,15 @@ type Hold struct {
 	Unauthorized bool `json:"unauthorized,omitempty"`
 	// Assignment is set while Kafka's own clients have the group.
 	Assignment *KafkaAssignment `json:"assignment,omitempty"`
+	// Offsets is set if it was asked for. A daemon of Muster 0.10 never sets it.
+	Offsets *KafkaOffsets `json:"offsets,omitempty"`
+}
+
+// KafkaOffsets has what an OffsetFetch at a daemon does not tell about a group's offsets in Kafka; see groupapi.KafkaOffsets.
+type KafkaOffsets struct {
+	Copies   map[string][]int32 `json:"copies,omitempty"`
+	Marked   []string           `json:"marked,omitempty"`
+	Unserved []string           `json:"unserved,omitempty"`
 }
 
 // KafkaAssignment says which of Kafka's own clients has which partitions.
@@ -98,6 +108,15 @@ func SetPeek(tags *kmsg.Tags) { tags.Set(TagPeek, []byte{}) }
 
 // AskHold adds TagHold to the tags of a request.
 func AskHold(tags *kmsg.Tags) { tags.Set(TagHold, []byte{}) }
+
+// AskHoldWithOffsets is like AskHold, but asks for Hold.Offsets too.
+func AskHoldWithOffsets(tags *kmsg.Tags) { tags.Set(TagHold, []byte{1}) }
+
+// AskedOffsets reports whether AskHoldWithOffsets has set the tags of a request.
+func AskedOffsets(tags *kmsg.Tags) bool {
+	content, _ := Field(tags, TagHold)
+	return len(content) > 0
+}
 
 // AskedHold reports whether the tags of a request have TagHold.
 func AskedHold(tags *kmsg.Tags) bool { return HasField(tags, TagHold) }

@@ -292,5 +292,15 @@ func (w *World) ProbeEnds(ctx context.Context, partitions []registry.Partition) 
 // DeleteGroup is not supported.
 func (w *World) DeleteGroup(context.Context, string) error { return errors.ErrUnsupported }
 
+// DeleteOffsets implements groups.Topic.
+func (w *World) DeleteOffsets(context.Context, string, []registry.TopicPartition) error {
+	return errors.ErrUnsupported
+}
+
+// FetchFromKafka implements groups.Topic.
+func (w *World) FetchFromKafka(context.Context, string) (groupapi.KafkaOffsets, error) {
+	return groupapi.KafkaOffsets{}, groupapi.ErrNoKafka
+}
+
 // Close does nothing.
 func (w *World) Close() {}

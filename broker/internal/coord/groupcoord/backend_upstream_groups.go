@@ -228,9 +228,9 @@ func (b upstreamBackend) taken(name string) bool {
 }
 
 // DescribeHolds implements api.KafkaHolds.
-func (b upstreamBackend) DescribeHolds(ctx context.Context, names []string) ([]kmsg.DescribeGroupsResponseGroup, []error) {
+func (b upstreamBackend) DescribeHolds(ctx context.Context, names []string, withOffsets bool) ([]kmsg.DescribeGroupsResponseGroup, []error) {
 	list, errs := make([]kmsg.DescribeGroupsResponseGroup, len(names)), make([]error, len(names))
-	for i, hold := range b.holds.DescribeFully(ctx, names) {
+	for i, hold := range b.holds.DescribeFully(ctx, names, withOffsets) {
 		list[i].State = group.Empty.String()
 		client.SetHold(&list[i].UnknownTags, hold)
 	}

@@ -123,17 +123,20 @@ func (h *Holds) inspect(ctx context.Context, names []string, views []view, errs 
 }
 
 // DescribeFully is Describe, but also reads offsets. By these it finds the groups of unknown types, and the
-// groups in which Kafka may drop an ordinary commit.
-func (h *Holds) DescribeFully(ctx context.Context, names []string) []client.Hold {
+// groups in which Kafka may drop an ordinary commit. withOffsets adds Hold.Offsets.
+func (h *Holds) DescribeFully(ctx context.Context, names []string, withOffsets bool) []client.Hold {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	views, errs := h.look(ctx, names)
 	list := h.describe(names, views, errs)
 	mayBeFragile := func(v view) bool { return v.joined && v.own == "" }
-	for i, u := range h.inspect(ctx, names, views, errs, func(v view) bool { return v.untyped || mayBeFragile(v) }) {
+	for i, u := range h.inspect(ctx, names, views, errs, func(v view) bool { return withOffsets || v.untyped || mayBeFragile(v) }) {
+		if withOffsets && u.Err == nil {
+			list[i].Offsets = h.summarize(u.Offsets)
+		}
 		switch {
 		case !views[i].untyped:
-			list[i].Fragile = slices.ContainsFunc(u.Offsets, func(o Offset) bool { return o.Lasting })
+			list[i].Fragile = mayBeFragile(views[i]) && slices.ContainsFunc(u.Offsets, func(o Offset) bool { return o.Lasting })
 		case u.Err != nil:
 			h.noteProblem(&list[i], "fetch the offsets of", u.Err)
 		default:
@@ -141,6 +144,28 @@ func (h *Holds) DescribeFully(ctx context.Context, names []string) []client.Hold
 		}
 	}
 	return list
+}
+
+// summarize tells which of a group's offsets Muster has written, and which Read hides.
+func (h *Holds) summarize(list []Offset) *client.KafkaOffsets {
+	s, allMarked := &client.KafkaOffsets{Copies: map[string][]int32{}}, map[string]bool{}
+	for _, o := range list {
+		switch soFar, seen := allMarked[o.Topic]; {
+		case !h.opts.Kafka.Serves(o.Topic):
+			s.Unserved = append(s.Unserved, o.Topic)
+		case o.Copy:
+			s.Copies[o.Topic] = append(s.Copies[o.Topic], o.Number)
+		case soFar || !seen:
+			allMarked[o.Topic] = o.Lasting && o.Metadata == "" // the copy of another cluster keeps its metadata
+		}
+	}
+	s.Unserved = slices.Compact(s.Unserved)
+	for topic, marked := range allMarked {
+		if marked {
+			s.Marked = append(s.Marked, topic)
+		}
+	}
+	return s
 }
 
 // CommitDirectly commits to a group without members, bypassing its coordinator.

@@ -10,8 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v3"
-
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/inspect/advice"
@@ -73,13 +71,6 @@ func RestoredText(h registry.BackupHeader, root registry.Root) string {
 		text += fmt.Sprintf("; they were below %s, and are now below %s", h.Root, root)
 	}
 	return text
-}
-
-// NoticeWayBack follows the deletion of a group's offsets.
-func NoticeWayBack(c *cli.Command, group string) {
-	if !WantsData(c) {
-		Notice(c, "if that was a mistake, a backup of the registry may have the offsets: muster offsets import FILE.backup --group %s", safetext.ShellWord(group))
-	}
 }
 
 // PlacementText words a pause, a drain or a reserved place, with its age.

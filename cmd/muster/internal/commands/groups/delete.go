@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -17,6 +16,7 @@ import (
 	"github.com/muster-io/muster/internal/group/cutover"
 	"github.com/muster-io/muster/internal/inspect/groups"
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/offsets/transfer"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -27,6 +27,7 @@ type deletedGroup struct {
 	Error *string `json:"error"` // why it was not deleted
 	// InTopic tells whether the topic had it.
 	InTopic bool `json:"in_topic"`
+	transfer.InKafka
 }
 
 func deleteGroups(ctx context.Context, c *cli.Command) error {
@@ -52,7 +53,9 @@ func deleteEach(ctx context.Context, c *cli.Command, cl *connect.Client, topic g
 	for _, name := range c.Args().Slice() {
 		d := deletedGroup{Group: name}
 		side, _ := cutover.ReadGroup(ctx, cl.Store, cl.Root, name) // only for a notice; the deletion reports a failure of etcd
-		if gone, err := remove(name); err != nil {
+		gone, err := remove(name)
+		d.InKafka = transfer.DoneInKafka(name, gone.Kafka)
+		if err != nil {
 			text := err.Error()
 			d.Error = &text
 			failed = append(failed, err)
@@ -65,21 +68,23 @@ func deleteEach(ctx context.Context, c *cli.Command, cl *connect.Client, topic g
 		}
 		list = append(list, d)
 	}
-	err := output.Show(c, list, func(w io.Writer) {
-		for _, d := range list {
-			if d.Keys == nil {
-				continue
-			}
-			more := ""
-			if d.InTopic {
-				more = ", and its offsets in the topic"
-			}
-			output.Say(w, "deleted group %s, %s%s", d.Group, safetext.Count(*d.Keys, "key"), more)
+	var report connect.DeletionReport
+	inKafka := cl.InKafka(ctx)
+	for _, d := range list {
+		if d.Keys == nil {
+			report.Add(d.Group, false, transfer.InKafka{Lines: d.Lines}) // the registry may have failed after Kafka
+			continue
 		}
-	})
-	if i := slices.IndexFunc(list, func(d deletedGroup) bool { return d.Keys != nil }); i >= 0 {
-		output.NoticeWayBack(c, list[i].Group)
+		more := ""
+		switch {
+		case len(d.Lines) > 0:
+			more = ", and " + safetext.Count(len(d.Lines), "offset") + " in Kafka"
+		case d.InTopic && !inKafka:
+			more = ", and its offsets in the topic"
+		}
+		report.Add(d.Group, d.InTopic, d.InKafka, fmt.Sprintf("deleted group %s, %s%s", d.Group, safetext.Count(*d.Keys, "key"), more))
 	}
+	err := cl.ShowDeletion(ctx, c, list, report)
 	return errors.Join(err, cmdline.OneLine(failed))
 }
 

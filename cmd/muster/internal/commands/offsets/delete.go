@@ -4,13 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 
 	"github.com/urfave/cli/v3"
 
 	"github.com/muster-io/muster/cmd/muster/internal/cmdline"
 	"github.com/muster-io/muster/cmd/muster/internal/connect"
-	"github.com/muster-io/muster/cmd/muster/internal/output"
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/offsets/transfer"
 )
@@ -56,6 +54,11 @@ func deleteOffsets(ctx context.Context, c *cli.Command, s connect.Stores, d tran
 	}
 	out, err := s.Delete(ctx, d)
 	if err != nil {
+		if out != nil && len(out.Lines) > 0 { // the registry has failed after Kafka
+			var report connect.DeletionReport
+			report.Add(d.Group, false, out.InKafka)
+			err = errors.Join(err, s.Client.ShowDeletion(ctx, c, out, report))
+		}
 		return err
 	}
 	var unmatched error
@@ -63,20 +66,21 @@ func deleteOffsets(ctx context.Context, c *cli.Command, s connect.Stores, d tran
 		unmatched = fmt.Errorf("--topic %s selects no offset of group %s", safetext.List(out.Unmatched, 5), safetext.Name(out.Group))
 	}
 	s.Client.AwaitCopies(ctx, c, d.Group)
-	defer output.NoticeWayBack(c, d.Group)
 	topic := "the topic"
 	if s.Client.InKafka(ctx) {
 		topic = "Kafka"
 	}
-	return errors.Join(unmatched, output.Show(c, out, func(w io.Writer) {
-		if out.Registry != nil {
-			output.Say(w, "deleted %s of group %s from the registry", safetext.Count(*out.Registry, "offset"), safetext.Name(out.Group))
-		}
-		if out.InTopic != nil {
-			output.Say(w, "deleted %s of group %s from %s", safetext.Count(*out.InTopic, "offset"), safetext.Name(out.Group), topic)
-		}
-		if out.Migration {
-			output.Say(w, "deleted the migration record of group %s", safetext.Name(out.Group))
-		}
-	}))
+	var texts []string
+	if out.Registry != nil {
+		texts = append(texts, fmt.Sprintf("deleted %s of group %s from the registry", safetext.Count(*out.Registry, "offset"), safetext.Name(out.Group)))
+	}
+	if out.InTopic != nil {
+		texts = append(texts, fmt.Sprintf("deleted %s of group %s from %s", safetext.Count(*out.InTopic, "offset"), safetext.Name(out.Group), topic))
+	}
+	if out.Migration {
+		texts = append(texts, "deleted the migration record of group "+safetext.Name(out.Group))
+	}
+	var report connect.DeletionReport
+	report.Add(d.Group, out.InTopic != nil && *out.InTopic > 0, out.InKafka, texts...)
+	return errors.Join(unmatched, s.Client.ShowDeletion(ctx, c, out, report))
 }
