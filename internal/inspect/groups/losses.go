@@ -131,8 +131,9 @@ type margin struct {
 // trails reports whether the last commit has left records that were there at the commit before.
 func (m *margin) trails() bool { return m.lagging && m.moves > 0 && m.offset < m.endBefore }
 
-// usualStride returns the medians of the recent strides. There must be one.
-func (m *margin) usualStride() stride {
+// briskStride returns the second longest of the recent strides, with their median time. The longest may be a skip,
+// and the median is too short for a consumer that reads unevenly. There must be one stride.
+func (m *margin) briskStride() stride {
 	n := min(m.moves, lag.UsualOf)
 	var offsets, seconds []float32
 	for _, s := range m.strides[:n] {
@@ -140,7 +141,7 @@ func (m *margin) usualStride() stride {
 	}
 	slices.Sort(offsets)
 	slices.Sort(seconds)
-	return stride{offsets[(n-1)/2], seconds[n/2]}
+	return stride{offsets[max(n-2, 0)], seconds[n/2]}
 }
 
 // reaches reports whether the consumer, at its recent pace, may have read up to an offset by now.
@@ -151,7 +152,7 @@ func (m *margin) reaches(now time.Time, offset int64) bool {
 	const slack = 1.5
 	waited := float32(now.Sub(m.movedAt).Seconds())
 	reach := func(s stride) float32 { return s.offsets * max(waited/s.seconds, 1) }
-	return float32(offset-m.readTo-1) <= slack*max(reach(m.usualStride()), reach(m.strides[(m.moves-1)%lag.UsualOf]))
+	return float32(offset-m.readTo-1) <= slack*max(reach(m.briskStride()), reach(m.strides[(m.moves-1)%lag.UsualOf]))
 }
 
 // stillCommits reports whether a consumer that runs has committed at its usual pace until now.
@@ -159,7 +160,7 @@ func (m *margin) stillCommits(now time.Time, runs bool) bool {
 	if !runs || m.moves == 0 {
 		return false
 	}
-	usual := time.Duration(float64(m.usualStride().seconds) * float64(time.Second))
+	usual := time.Duration(float64(m.briskStride().seconds) * float64(time.Second))
 	return now.Sub(m.movedAt) <= min(max(3*usual, lag.StillAfter), lag.LongestPatience)
 }
 
@@ -172,7 +173,7 @@ func (m *margin) readsOn(now time.Time, r *Row, start int64) bool {
 	}
 	patience := lag.StillAfter
 	if m.wasAtEnd {
-		usual := time.Duration(float64(m.usualStride().seconds) * float64(time.Second))
+		usual := time.Duration(float64(m.briskStride().seconds) * float64(time.Second))
 		patience = min(max(2*usual, lag.StillAfter), lag.LongestPatience)
 	}
 	return now.Sub(m.movedAt) <= patience

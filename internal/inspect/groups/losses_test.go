@@ -396,7 +396,7 @@ func eachRace(t *testing.T, races map[string]race, test func(t *testing.T, c rac
 		for _, commitEvery := range cadences() {
 			t.Run(fmt.Sprintf("%s, with commits each %d s", name, commitEvery), func(t *testing.T) {
 				t.Parallel()
-				for _, seed := range soak.Seeds(t, soak.Rounds(1, 30), 22325804157192) {
+				for _, seed := range soak.Seeds(t, soak.Rounds(1, 30), 22325804157192, 18397319636058) {
 					bubble.Test(t, func(t *testing.T) { test(t, c, seed, commitEvery) })
 				}
 			})
