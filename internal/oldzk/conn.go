@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -63,6 +64,7 @@ type Conn struct {
 
 	conn        *zk.Conn
 	closed      *atomic.Bool
+	newDialer   func() *dialer
 	stopDialing func()
 	chroot      string
 	user        string        // of the scheme digest, or empty
@@ -89,8 +91,12 @@ func Dial(ctx context.Context, address string, login Login) (*Conn, error) {
 }
 
 func (c *Conn) connect(ctx context.Context, servers []string, login Login) (err error) {
-	d := &dialer{login: login, servers: servers, refused: make(chan struct{}, 1)}
-	d.ctx, c.stopDialing = context.WithCancel(context.Background())
+	dialing, stop := context.WithCancel(context.Background())
+	c.stopDialing = stop
+	c.newDialer = func() *dialer {
+		return &dialer{ctx: dialing, login: login, servers: slices.Clone(servers), refused: make(chan struct{}, 1)}
+	}
+	d := c.newDialer()
 	var events <-chan zk.Event
 	c.conn, events, err = zk.Connect(servers, connectLimit, zk.WithLogger(quiet{}), zk.WithDialer(KeepZxids(d.dial)), zk.WithHostProvider(d))
 	if err != nil {
@@ -192,11 +198,17 @@ func (c *Conn) read(path string, f func() error) (err error) {
 	return nil
 }
 
+// bareID matches the id of a cluster of Muster, for which Kafka has JSON.
+var bareID = regexp.MustCompile(`^[\w-]{22}$`)
+
 // ClusterID returns the id of the Kafka at the chroot. It is empty before Kafka 0.10.1.
 func (c *Conn) ClusterID() (string, error) {
 	n, err := Read(c, "/cluster/id")
 	var rec struct {
 		ID string `json:"id"`
+	}
+	if bareID.Match(n.Value) {
+		return "", ErrDaemon // the handshake of Muster 0.10 does not show that
 	}
 	if n.Exists() && json.Unmarshal(n.Value, &rec) != nil {
 		err = fmt.Errorf("%s: %.40q is not a cluster id", c.Path("/cluster/id"), n.Value)

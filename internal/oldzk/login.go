@@ -57,7 +57,7 @@ func (l Login) connect(ctx context.Context, address string) (net.Conn, error) {
 type dialer struct {
 	ctx     context.Context // ends with the session
 	login   Login
-	refused chan struct{} // gets a token when TLS has failed for good with every server
+	refused chan struct{} // gets a token when the handshake has failed for good with every server
 
 	// Only the library's one goroutine uses these.
 	servers []string
@@ -160,7 +160,10 @@ func (g *greeted) greet(login Login, handshake []byte) error {
 	if err == nil && binary.BigEndian.Uint32(size) > 1024 {
 		return errors.New("its answer is not ZooKeeper's: it is another service, or may require --zookeeper-tls")
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return g.refuseDaemon()
 }
 
 func (d *dialer) noteFailures(failures hedge.Failures) {
@@ -189,6 +192,8 @@ func (l Login) explainFailure(err error) (final bool, _ error) {
 	alert, _ := errors.AsType[*net.OpError](err)
 	closed := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 	switch {
+	case errors.Is(err, ErrDaemon):
+		return true, err
 	case unverified != nil && otherHost:
 		return true, fmt.Errorf("its certificate is not accepted (%w); check the server's host name; --zookeeper-tls-verify chain skips this check", unverified.Err)
 	case unverified != nil:

@@ -15,6 +15,12 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
+// MaxSessionTimeout is the longest session that the port grants. The wait after a restore relies on it.
+const MaxSessionTimeout = 40 * time.Second
+
+// PasswordPrefix begins the password of each session, by which Muster's own client of ZooKeeper recognizes the port.
+const PasswordPrefix = "muster"
+
 // NodeBytes returns about the memory of an empty node, in the tree and in etcd's index. Its path is in
 // both, and so is that of its metadata.
 func NodeBytes(path string) int64 { return 1024 + 4*int64(len(path)) }

@@ -101,7 +101,7 @@ func (d *decoder) operation(op opcode) operation {
 	case op == opSetData:
 		o.wirePath, o.data, o.version = d.path(), d.buffer(), d.int32()
 	default:
-		d.fail(errUnimplemented.because("request type %d is not implemented", op))
+		d.fail(unserved(op))
 	}
 	return o
 }

@@ -34,6 +34,7 @@ type conn struct {
 	try          try
 	foundFree    time.Time       // when parksForKafka last found the group without clients at Kafka
 	chrootNamed  bool            // warnOfChroot has warned
+	namedOps     []unserved      // the unserved requests that logRefusal has named
 	awaitedGroup string          // by the last awaitCutover
 	oldDirs      map[string]bool // see createOldDirs
 

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"math"
 	"time"
+
+	"github.com/muster-io/muster/internal/zkport"
 )
 
 // These are the limits that clients can reach.
@@ -19,7 +21,7 @@ const (
 
 	// These are ZooKeeper's bounds at its usual tick of 2 s.
 	minSessionTimeout = 4 * time.Second
-	maxSessionTimeout = 40 * time.Second
+	maxSessionTimeout = zkport.MaxSessionTimeout
 
 	maxConnections = 20_000
 	maxSessions    = 100_000 // in the cluster; they outlive connections

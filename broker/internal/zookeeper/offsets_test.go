@@ -118,3 +118,26 @@ func TestWrongChrootIsLoggedOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestLimitsOfThePortAreLoggedOnceForEachClient(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		s := startServer(t, zookeeper.Options{Store: memory.New(), Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		const addWatch, unimplemented = 106, -6
+		for _, timeoutMs := range []int{40_000, 120_000, 120_000} {
+			c := s.attach(zk.Session{TimeoutMs: timeoutMs})
+			resumed := c.Session
+			resumed.TimeoutMs = timeoutMs
+			c.Close()
+			c = s.attach(resumed)
+			for range 3 {
+				c.Want(unimplemented, zk.Request{Op: addWatch, Body: zk.Encode("/a", 1)})
+			}
+		}
+		s.stop()
+		cuts, watches := strings.Count(log.String(), "granted=40s"), strings.Count(log.String(), "request addWatch")
+		if cuts != 2 || watches != 3 || !strings.Contains(log.String(), "asked=2m0s") {
+			t.Errorf("want 2 lines about timeouts, and 3 about addWatch:\n%s", &log)
+		}
+	})
+}

@@ -1,6 +1,7 @@
 package zookeeper
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 )
@@ -38,6 +39,21 @@ func (o opcode) creates() bool {
 // defined reports whether ZooKeeper 3.8 has a request with this number.
 func (o opcode) defined() bool {
 	return o >= 1 && o <= 22 && o != 10 || o >= 100 && o <= 107 || o == opCloseSession
+}
+
+// unservedNames has the requests of ZooKeeper 3.8 that the port does not serve.
+var unservedNames = map[opcode]string{
+	16: "reconfig", 17: "checkWatches", 18: "removeWatches", 20: "deleteContainer", 22: "multiRead", 103: "getEphemerals", 104: "getAllChildrenNumber",
+	105: "setWatches2 (persistent watches)", 106: "addWatch (persistent watches, as in Curator's CuratorCache and GroupMember)", 107: "whoAmI",
+}
+
+// unserved is the refusal of a kind of request, or of an item of a multi.
+type unserved opcode
+
+func (u unserved) Unwrap() error { return errUnimplemented }
+
+func (u unserved) Error() string {
+	return fmt.Sprintf("this port does not serve the request %s, type %d", cmp.Or(unservedNames[opcode(u)], opNames[opcode(u)].label, "unknown"), int32(u))
 }
 
 // The flags of a create are an enumeration, not bits.

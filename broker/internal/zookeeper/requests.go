@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -85,6 +86,12 @@ func (c *conn) replyAt(xid int32, zxid int64, answer code) {
 func (c *conn) logRefusal(wirePath string, err error) {
 	if _, ordinary := err.(code); err == nil || ordinary {
 		return
+	}
+	if op, ok := errors.AsType[unserved](err); ok && opcode(op).defined() { // clients repeat such a request without end
+		if slices.Contains(c.namedOps, op) {
+			return
+		}
+		c.namedOps = append(c.namedOps, op)
 	}
 	c.warn("ZooKeeper request refused", "path", wirePath, "error", err)
 	switch {

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-io/muster/internal/base/pause"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/zkport"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -145,7 +146,11 @@ func (c *conn) grant(ctx context.Context, h *handshake) error {
 		return fmt.Errorf("grant a lease: %w", err)
 	}
 	c.id, h.password = lease.ID, make([]byte, passwordBytes)
-	rand.Read(h.password)
+	rand.Read(h.password[copy(h.password, zkport.PasswordPrefix):])
+	if h.timeout > c.timeout {
+		c.warn("ZooKeeper client gets a shorter session timeout than it has asked for, so a longer pause costs it its partitions",
+			"asked", h.timeout, "granted", c.timeout)
+	}
 	return nil
 }
 

@@ -27,6 +27,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/internal/testkit/wait"
+	"github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/rebalance/membership"
@@ -48,7 +49,7 @@ func startEstate(t *testing.T) estate {
 	kafka := upstreamtest.Kafka(t, kfake.NumBrokers(1), kfake.SeedTopics(1, "t", "u"), kfake.ClusterID("kafka"))
 	old := daemontest.Config(t)
 	old.ZooKeeperListen = "127.0.0.1:0"
-	s := &scene{holdsRig: &holdsRig{T: t, kafka: kafka}, oldAddress: daemontest.Start(t, old).ZooKeeperAddress()}
+	s := &scene{holdsRig: &holdsRig{T: t, kafka: kafka}, oldAddress: zktest.Disguise(t, daemontest.Start(t, old).ZooKeeperAddress())}
 	shell, producer := s.connect(s.oldAddress), upstreamtest.Client(t, kafka.ListenAddrs())
 	s.create(shell, oldChroot+"/cluster/id", `{"id":"kafka"}`, 0)
 	s.create(shell, oldChroot+"/brokers/ids/0", "{}", 0)

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-io/muster/internal/inspect/survey"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/wait"
+	"github.com/muster-io/muster/internal/testkit/zktest"
 )
 
 // A zooKeeperPort is a session at a daemon's port.
@@ -54,7 +55,7 @@ func TestSpoutsMoveToMusterAndOnToKafka(t *testing.T) {
 	cfg.ZooKeeperListen = "127.0.0.1:0"
 	standIn := daemontest.Start(t, cfg)
 	old := dialPort(t, standIn.ZooKeeperAddress())
-	e := oldEstate{frontedGroup: startFronted(t), conn: old.Conn, address: standIn.ZooKeeperAddress() + oldChroot}
+	e := oldEstate{frontedGroup: startFronted(t), conn: old.Conn, address: zktest.Disguise(t, standIn.ZooKeeperAddress()) + oldChroot}
 	here := dialPort(t, e.daemon.ZooKeeperAddress())
 	// Only a spout that has started after a copy may overwrite it.
 	newSpout := func() zooKeeperPort { return dialPort(t, e.daemon.ZooKeeperAddress()) }

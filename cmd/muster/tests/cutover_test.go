@@ -22,6 +22,7 @@ import (
 	"github.com/muster-io/muster/internal/inspect/survey"
 	"github.com/muster-io/muster/internal/testkit/daemontest"
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
+	"github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -42,7 +43,7 @@ var cutoverKeys = cutover.In("")
 
 func startOldEstate(t *testing.T) oldEstate {
 	e := oldEstate{frontedGroup: startFronted(t)}
-	e.address = e.daemon.ZooKeeperAddress() + oldChroot
+	e.address = zktest.Disguise(t, e.daemon.ZooKeeperAddress()) + oldChroot
 	var err error
 	if e.conn, _, err = zk.Connect([]string{e.daemon.ZooKeeperAddress()}, 40*time.Second, zk.WithLogInfo(false)); err != nil {
 		t.Fatal(err)

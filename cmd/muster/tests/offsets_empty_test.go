@@ -26,7 +26,11 @@ func TestEmptyOffsetNodeIsNoOffset(t *testing.T) {
 		}
 	}
 	wants(t, "export", strings.Fields(p.ends(0, "offsets export read")), "/consumers/read/offsets/orders/1-0:2")
-	says(t, p.ends(0, "offsets import --group read --zookeeper "+p.daemon.ZooKeeperAddress()), "0 offsets written, 1 unchanged")
+	for _, command := range []string{"offsets import", "cutover status"} {
+		for _, chroot := range []string{"", "/kafka"} {
+			says(t, p.ends(1, command+" --zookeeper "+p.daemon.ZooKeeperAddress()+chroot), "this address is a daemon of Muster, not the old ZooKeeper")
+		}
+	}
 
 	wants(t, "records", strings.Fields(p.ends(0, "consume orders -G read --from-beginning -e")), "x", "x", "x", "x", "x", "x")
 	says(t, p.ends(0, "offsets export read"), "/1-1:3\n")

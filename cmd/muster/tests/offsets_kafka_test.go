@@ -433,7 +433,7 @@ func importFromKafkasZooKeeper(g frontedGroup) {
 		create(chroot+"/consumers/zookeeper/offsets/deleted/0", "0")
 		setNode(g.T, conn, chroot+"/consumers/zookeeper/ids/old-1", "")
 	}
-	from := "import --group G --zookeeper " + g.daemon.ZooKeeperAddress()
+	from := "import --group G --zookeeper " + zktest.Disguise(g, g.daemon.ZooKeeperAddress())
 	g.commit(g.kafka.ListenAddrs(), 5, 9)
 	g.offsets(1, from+"/same", "topic deleted does not exist in Kafka (")
 	create("/same/brokers/topics/hr.pay", `{"partitions":{"0":[1]}}`)

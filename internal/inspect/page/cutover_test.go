@@ -27,7 +27,7 @@ func TestCutoverView(t *testing.T) {
 	} {
 		paths := cutover.In("")
 		_, err := d.Registry().Txn(t.Context(), registry.Txn{Then: []registry.Op{
-			registry.Put(paths.Source(9), []byte(`{"address":"`+d.ZooKeeperAddress()+chroot+`"}`), 0), registry.Put(paths.Coordinator(), nil, 0)}})
+			registry.Put(paths.Source(9), []byte(`{"address":"`+zktest.Disguise(t, d.ZooKeeperAddress())+chroot+`"}`), 0), registry.Put(paths.Coordinator(), nil, 0)}})
 		must(t, err)
 		next := follow(t, newSite(Sources{Observer: observe(), Store: d.Registry(), Dialer: d.Dialer()}), "view=cutover")
 		frame := next()

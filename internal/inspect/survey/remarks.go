@@ -1,10 +1,12 @@
 package survey
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/muster-io/muster/internal/base/safetext"
 	"github.com/muster-io/muster/internal/oldzk/spout"
+	"github.com/muster-io/muster/internal/zkport"
 )
 
 // A Remark is a sentence about a whole survey. The command and the web page both print all of them.
@@ -36,6 +38,10 @@ func (r *Result) MayTakeIdle() bool { return r.Totals.ZooKeeper.Idle > 0 && len(
 func (r *Result) Notes() (list []Remark) {
 	for _, text := range r.Unknown {
 		list = append(list, Remark{Label: "note", Text: text})
+	}
+	if r.MaxSessionMs != nil && *r.MaxSessionMs > zkport.MaxSessionTimeout.Milliseconds() {
+		list = append(list, Remark{Label: "note", Text: fmt.Sprintf("ZooKeeper grants session timeouts of up to %d s, and Muster of up to %.0f s; "+
+			"a longer zookeeper.session.timeout.ms is cut to that", *r.MaxSessionMs/1000, zkport.MaxSessionTimeout.Seconds())})
 	}
 	if len(r.Others) > 0 {
 		list = append(list, Remark{Label: "note", Text: spout.OthersText(r.Others), Grave: true})

@@ -57,6 +57,8 @@ type Options struct {
 	Kafka []string
 	// Dialer opens the connections to the daemons, or to Kafka's brokers if Store is nil.
 	Dialer groupapi.Dialer
+	// AskMaxSession opens a second session in the old ZooKeeper, for Result.MaxSessionMs.
+	AskMaxSession bool
 	// Before010 allows the survey to ask a Kafka older than 0.10, which cannot report the API versions that it supports.
 	Before010 bool
 
@@ -107,6 +109,8 @@ type Result struct {
 	ZooKeeper *string `json:"zookeeper"` // the address of the old ZooKeeper; nil if the survey read no ZooKeeper
 	// Brokers counts the Kafka brokers that are registered in the old ZooKeeper.
 	Brokers *int `json:"zookeeper_brokers"`
+	// MaxSessionMs is the longest session timeout that the old ZooKeeper grants. Only Options.AskMaxSession sets it.
+	MaxSessionMs *int64 `json:"zookeeper_max_session_ms"`
 	// NeededBy counts the groups and Storm spouts that still need the old ZooKeeper.
 	NeededBy *int   `json:"zookeeper_needed_by"`
 	Verdict  string `json:"verdict"` // whether ZooKeeper may be switched off
@@ -305,7 +309,13 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 		return nil, context.Cause(ctx)
 	}
 	f.now = time.Now()
-	return f.result(o)
+	r, err := f.result(o)
+	if err == nil && conn != nil && o.AskMaxSession {
+		if longest, err := conn.LongestSession(); err == nil { // it is only for a note
+			r.MaxSessionMs = new(longest.Milliseconds())
+		}
+	}
+	return r, err
 }
 
 func dialZooKeeper(ctx context.Context, o Options) (*oldzk.Conn, error) {

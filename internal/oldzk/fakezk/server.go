@@ -5,6 +5,7 @@
 package fakezk
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -34,6 +35,9 @@ const (
 
 // A Server is a ZooKeeper.
 type Server struct {
+	// MaxSessionMs, if set before Serve, replaces the usual maxSessionTimeout.
+	MaxSessionMs int32
+
 	mu       sync.Mutex
 	nodes    map[string]node
 	zxid     int64
@@ -194,7 +198,7 @@ func (s *Server) answer(c *session, r *kbin.Reader) bool {
 			s.sessions++
 			c.id = s.sessions
 		}
-		c.send(0, timeout, c.id, string(make([]byte, 16)))
+		c.send(0, min(timeout, cmp.Or(s.MaxSessionMs, 40_000)), c.id, string(make([]byte, 16)))
 		return c.id != 0
 	}
 	xid, op := r.Int32(), int(r.Int32())

@@ -111,7 +111,7 @@ func showCutover(ctx context.Context, c *cli.Command) error {
 	if err != nil {
 		return err
 	}
-	o.Match = choice.Patterns
+	o.Match, o.AskMaxSession = choice.Patterns, true
 	var r *survey.Result
 	if len(o.Kafka) > 0 || o.ZooKeeper != "" && !c.IsSet("etcd-endpoints") {
 		r, err = runSurvey(ctx, c, o)
