@@ -84,7 +84,10 @@ func Listen(flag, host string, port int32) (net.Listener, error) {
 }
 
 // openListener is Listen for the daemon, whose ports must be free after its Close.
-func openListener(flag, host string, port int32) (net.Listener, error) {
+func (d *Daemon) openListener(flag, host string, port int32) (net.Listener, error) {
+	if d.anyPorts {
+		port = 0
+	}
 	ln, err := Listen(flag, host, port)
 	if err != nil {
 		return nil, err

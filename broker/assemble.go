@@ -64,11 +64,7 @@ func (d *Daemon) assemble() {
 	d.disk = disk.New(disk.Options{DataDir: cfg.DataDir, Etcd: len(cfg.Etcd.Endpoints) == 0, Stat: d.statDisk, Metrics: d.metrics, Logger: d.log})
 	d.dir.Spend = d.disk.Spend
 	d.assembleBackups()
-	d.registration = registration.New(registration.Options{
-		BrokerID: cfg.ID, Host: d.advertise.host, Port: d.advertise.port, Record: d.brokerRecord(), SessionTimeout: cfg.SessionTimeout,
-		Store: d.store, Root: cfg.Root, Dir: d.dir, Fail: d.fail, Metrics: d.metrics, Logger: d.log, Failures: d.failures,
-		ExternalEtcd: len(cfg.Etcd.Endpoints) > 0, ExplicitRoot: cfg.ExplicitRoot,
-	})
+	d.assembleRegistration()
 	d.clients = clients.New(clients.Options{BrokerID: cfg.ID, Store: d.store, Root: cfg.Root, VerifyCluster: d.registration.VerifyCluster, Failures: d.failures})
 	d.drops = drops.New(d.metrics, d.clients.NoteDrop)
 	maxLogs, _, _ := shareOpenFiles(openFileLimit())
@@ -95,6 +91,15 @@ func (d *Daemon) assemble() {
 	d.assembleKafka()
 	d.assembleZooKeeper()
 	metric.BoolFunc(d.metrics, "ready", "1 while /readyz answers 200, else 0.", func() bool { ready, _ := d.Ready(); return ready })
+}
+
+func (d *Daemon) assembleRegistration() {
+	cfg := &d.cfg
+	d.registration = registration.New(registration.Options{
+		BrokerID: cfg.ID, Host: d.advertise.host, Port: d.advertise.port, Record: d.brokerRecord(), SessionTimeout: cfg.SessionTimeout,
+		Store: d.store, Root: cfg.Root, Dir: d.dir, Fail: d.fail, Metrics: d.metrics, Logger: d.log, Failures: d.failures,
+		ExternalEtcd: len(cfg.Etcd.Endpoints) > 0, ExplicitRoot: cfg.ExplicitRoot,
+	})
 }
 
 // assembleShares creates the part that delivers records to share groups.

@@ -74,6 +74,7 @@ type Daemon struct {
 	listener  net.Listener
 	advertise address
 	listeners listeners         // besides that one
+	anyPorts  bool              // CheckStart leaves the right ports to the running daemon
 	server    *etcd.Server      // nil with an external etcd
 	client    *etcdclient.Store // below store, whose wrappers hide what only etcd can tell
 	store     *connectedStore

@@ -25,8 +25,7 @@ func (d *Daemon) checkOpening(flag string, l *listener) error {
 		"or set --acls enforce; --acls off serves everybody", ErrConfig, flag, JoinAddress(l.listen.host, l.listen.port))
 }
 
-// awaitEnforcement waits while the cluster has recorded --acls enforce and this daemon is laxer.
-func (d *Daemon) awaitEnforcement(ctx context.Context) (keeper *enforcement.Keeper, err error) {
+func (d *Daemon) enforcementOptions() enforcement.Options {
 	o := enforcement.Options{
 		BrokerID: d.cfg.ID, Mode: d.cfg.ACLs, SessionTimeout: d.cfg.SessionTimeout, Voters: func() int { return 0 },
 		Store: d.store, Root: d.cfg.Root, Failures: d.failures, Logger: d.log,
@@ -34,8 +33,13 @@ func (d *Daemon) awaitEnforcement(ctx context.Context) (keeper *enforcement.Keep
 	if d.server != nil {
 		o.Voters = d.server.Voters
 	}
+	return o
+}
+
+// awaitEnforcement waits while the cluster has recorded --acls enforce and this daemon is laxer.
+func (d *Daemon) awaitEnforcement(ctx context.Context) (keeper *enforcement.Keeper, err error) {
 	err = d.retryStep(ctx, func(ctx context.Context) (err error) {
-		keeper, err = enforcement.Open(ctx, o)
+		keeper, err = enforcement.Open(ctx, d.enforcementOptions())
 		return err
 	})
 	if err != nil {

@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"fmt"
+	"net"
 	"net/http"
 
 	"github.com/muster-io/muster/broker/internal/guard"
@@ -11,20 +12,26 @@ import (
 	"github.com/muster-io/muster/registry/etcdclient"
 )
 
+// listenForHTTP returns nil without --http.
+func (d *Daemon) listenForHTTP() (net.Listener, error) {
+	if d.cfg.HTTP == "" {
+		return nil, nil
+	}
+	host, port, _ := ParseAddress(d.cfg.HTTP) // checked before
+	ln, err := d.openListener("--http", host, port)
+	if err == nil && d.cfg.HTTPLogin && !d.cfg.HTTPTLS && !monitor.IsLoopback(ln) { // only the socket tells what a name stands for
+		_ = ln.Close()
+		return nil, fmt.Errorf("%w: --http-login needs --http-tls, because passwords would cross the network to %s in the clear", ErrConfig, d.cfg.HTTP)
+	}
+	return ln, err
+}
+
 // serveHTTP serves health, metrics and the page, if asked to, until the daemon has stopped
 // everything else: probes see it start and stop.
 func (d *Daemon) serveHTTP() error {
-	if d.cfg.HTTP == "" {
-		return nil
-	}
-	host, port, _ := ParseAddress(d.cfg.HTTP) // checked before
-	ln, err := openListener("--http", host, port)
-	if err != nil {
+	ln, err := d.listenForHTTP()
+	if ln == nil {
 		return err
-	}
-	if d.cfg.HTTPLogin && !d.cfg.HTTPTLS && !monitor.IsLoopback(ln) { // only the socket tells what a name stands for
-		_ = ln.Close()
-		return fmt.Errorf("%w: --http-login needs --http-tls, because passwords would cross the network to %s in the clear", ErrConfig, d.cfg.HTTP)
 	}
 	d.http = ln
 	var stop func()
@@ -40,14 +47,19 @@ func (d *Daemon) serveHTTP() error {
 // defaultPprofPort is the one that Go's documentation uses.
 const defaultPprofPort = 6060
 
-// serveProfiles serves the process's profiles, if asked to, for as long as serveHTTP serves.
-func (d *Daemon) serveProfiles() error {
+// listenForProfiles returns nil without --pprof-listen.
+func (d *Daemon) listenForProfiles() (net.Listener, error) {
 	if d.cfg.PprofListen == "" {
-		return nil
+		return nil, nil
 	}
 	host, port, _ := parseAddress(d.cfg.PprofListen, defaultPprofPort) // checked before
-	ln, err := openListener("--pprof-listen", host, port)
-	if err != nil {
+	return d.openListener("--pprof-listen", host, port)
+}
+
+// serveProfiles serves the process's profiles, if asked to, for as long as serveHTTP serves.
+func (d *Daemon) serveProfiles() error {
+	ln, err := d.listenForProfiles()
+	if ln == nil {
 		return err
 	}
 	stop := monitor.ServeProfiles(ln, d.log)

@@ -81,7 +81,7 @@ func (d *Daemon) listen(listen, advertise address) error {
 }
 
 func (d *Daemon) bind(flag string, l *listener) (err error) {
-	l.socket, err = openListener(flag, l.listen.host, l.listen.port)
+	l.socket, err = d.openListener(flag, l.listen.host, l.listen.port)
 	if err != nil {
 		return err
 	}

@@ -53,7 +53,7 @@ func (d *Daemon) listenZooKeeper() error {
 		return nil
 	}
 	host, port, _ := parseAddress(d.cfg.ZooKeeperListen, defaultZooKeeperPort) // checked before
-	ln, err := openListener("--zookeeper-listen", host, port)
+	ln, err := d.openListener("--zookeeper-listen", host, port)
 	if err != nil {
 		return err
 	}

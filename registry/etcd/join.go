@@ -138,23 +138,30 @@ func Admit(ctx context.Context, o ServerOptions, known bool, client etcdclient.O
 	if kept, err := a.keepsData(ctx); err != nil || kept {
 		return o, err
 	}
-	restoring := marked(o.Dir, markRestoring)
-	if len(others) == 0 && restoring {
-		return o, fmt.Errorf("a recovery of %s from a backup was interrupted: run muster recover again; to start without that backup, delete %s", o.Dir, filepath.Join(o.Dir, markRestoring))
-	}
-	if len(others) == 0 && known {
-		return o, fmt.Errorf("%s is empty, but this node has been part of a cluster: put that directory back, or restore a backup with muster recover --backup FILE and this node's settings", o.Dir)
-	}
 	if len(others) == 0 {
+		if err := checkEmptyAndAlone(o, known); err != nil {
+			return o, err
+		}
 		return o, a.setDataAside()
 	}
-	knowsCluster := known || restoring || cfg.ClusterState == embed.ClusterStateFlagExisting || marked(o.Dir, markJoins)
+	knowsCluster := known || marked(o.Dir, markRestoring) || cfg.ClusterState == embed.ClusterStateFlagExisting || marked(o.Dir, markJoins)
 	machine := founding.New(founding.Node{URL: ownPeerURL(cfg), Founders: listOf(founded.Members()), Origin: a.origin, KnowsCluster: knowsCluster})
 	action, err := a.awaitCluster(ctx, machine)
 	if err != nil || action == founding.Found && a.origin.Restored() {
 		return a.o, err
 	}
 	return a.o, a.setDataAside()
+}
+
+// checkEmptyAndAlone refuses a member that has neither data nor other members, unless it is new.
+func checkEmptyAndAlone(o ServerOptions, known bool) error {
+	if marked(o.Dir, markRestoring) {
+		return fmt.Errorf("a recovery of %s from a backup was interrupted: run muster recover again; to start without that backup, delete %s", o.Dir, filepath.Join(o.Dir, markRestoring))
+	}
+	if known {
+		return fmt.Errorf("%s is empty, but this node has been part of a cluster: put that directory back, or restore a backup with muster recover --backup FILE and this node's settings", o.Dir)
+	}
+	return nil
 }
 
 // awaitCluster drives the machine until it founds or joins. a.o then has the options for that.

@@ -165,13 +165,9 @@ func checkMembers(o ServerOptions, e *embed.Etcd, own string) (differs string, e
 	self := e.Server.Cluster().Member(e.Server.MemberID())
 	listed := o.InitialClusterState == embed.ClusterStateFlagExisting && self != nil && slices.Contains(self.PeerURLs, own)
 	awaitsOthers := listed || marked(o.Dir, markRecovered)
-	switch {
-	case len(said) > 1 && len(actual) == 1 && self != nil && !awaitsOthers: // one that joins may know only the first member so far
-		return "", fmt.Errorf("the etcd data in %s are those of a cluster of one member, and --etcd-initial-cluster names %d: to grow it, name only this node until the others have joined; "+
-			"if the data directory holds another cluster, such as a trial, move it away whole, or choose an empty --data-dir",
-			o.Dir, len(said))
-	case len(said) == 0 && len(actual) > 1:
-		return "", fmt.Errorf("the etcd data in %s are those of one of the members %s: start with --etcd-initial-cluster", o.Dir, strings.Join(actual, ","))
+	knowsOnlyFirst := self == nil // so far, as one that joins
+	if err := compareSizes(o, len(actual), "the members "+strings.Join(actual, ","), awaitsOthers || knowsOnlyFirst); err != nil {
+		return "", err
 	}
 	slices.Sort(urls)
 	slices.Sort(said)
@@ -180,6 +176,19 @@ func checkMembers(o ServerOptions, e *embed.Etcd, own string) (differs string, e
 		differs = strings.Join(actual, ",")
 	}
 	return differs, nil
+}
+
+// compareSizes refuses the data of a lone member with the flags of a cluster, and the reverse. members words the stored ones.
+func compareSizes(o ServerOptions, stored int, members string, awaitsOthers bool) error {
+	switch said := strings.Count(o.InitialCluster, ",") + 1; {
+	case said > 1 && stored == 1 && !awaitsOthers:
+		return fmt.Errorf("the etcd data in %s are those of a cluster of one member, and --etcd-initial-cluster names %d: to grow it, name only this node until the others have joined; "+
+			"if the data directory holds another cluster, such as a trial, move it away whole, or choose an empty --data-dir",
+			o.Dir, said)
+	case o.InitialCluster == "" && stored > 1:
+		return fmt.Errorf("the etcd data in %s are those of one of %s: start with --etcd-initial-cluster", o.Dir, members)
+	}
+	return nil
 }
 
 // Alone reports whether this is the only member of its cluster.

@@ -59,6 +59,7 @@ type ServerOptions struct {
 	WaitsToJoin func(reason string)
 
 	admitted bool // Admit has returned these options
+	readOnly bool // copyTLS only checks the files
 
 	compaction  compaction // zero means the usual one
 	electionMS  uint       // zero means the usual timeout

@@ -82,6 +82,7 @@ type tlsFiles struct {
 	owners, viewers, profiles caFile
 	cert, key, copied         string
 	checks                    []pemfile.Check
+	readOnly                  bool
 
 	pair    atomic.Pointer[tls.Certificate]
 	issuer  atomic.Pointer[x509.Certificate] // of pair; nil if that is none of owners
@@ -111,8 +112,9 @@ func (o *ServerOptions) copyTLS(cfg *embed.Config) (*tlsFiles, error) {
 		cert:     o.Cert,
 		key:      o.Key,
 		copied:   filepath.Join(o.Dir, "pair.pem"),
+		readOnly: o.readOnly,
 	}
-	if err := cmp.Or(f.loadCAs(), os.MkdirAll(o.Dir, 0o700)); err != nil {
+	if err := f.loadCAs(); err != nil {
 		return nil, err
 	}
 	if last, err := pemfile.Pair("--etcd", f.copied, f.copied); err == nil { // so a restart checks a new pair as a reload does
@@ -126,7 +128,7 @@ func (o *ServerOptions) copyTLS(cfg *embed.Config) (*tlsFiles, error) {
 		f.checks = append(f.checks, func(chain []*x509.Certificate) error { return chain[0].VerifyHostname(at.Hostname()) })
 		port.CertFile, port.KeyFile = f.copied, f.copied
 		port.TrustedCAFile = filepath.Join(o.Dir, name)
-		return writeIfChanged(port.TrustedCAFile, pemfile.Encode(cas...))
+		return f.writeIfChanged(port.TrustedCAFile, pemfile.Encode(cas...))
 	}
 	// With several CAs, the CA says who may write. etcd would also want a peer's source address in its
 	// certificate, which fails behind NAT and on a host with several addresses.
@@ -168,7 +170,7 @@ func (f *tlsFiles) copyPair() error {
 		return fmt.Errorf("--etcd-key %s: %w", f.key, err)
 	}
 	chain := pemfile.Chain(pair)
-	if err := writeIfChanged(f.copied, append(pemfile.Encode(chain...), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})...)); err != nil {
+	if err := f.writeIfChanged(f.copied, append(pemfile.Encode(chain...), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})...)); err != nil {
 		return err
 	}
 	issuer, _ := pemfile.Issuer(chain, f.owners.list, x509.ExtKeyUsageAny)
@@ -207,9 +209,13 @@ func (f *tlsFiles) judgeChange(ca *caFile, list []*x509.Certificate) string {
 }
 
 // writeIfChanged lets a restart work on a full disk.
-func writeIfChanged(name string, data []byte) error {
-	if old, err := os.ReadFile(name); err == nil && string(old) == string(data) {
+func (f *tlsFiles) writeIfChanged(name string, data []byte) error {
+	old, err := os.ReadFile(name)
+	if isSame := err == nil && string(old) == string(data); isSame || f.readOnly {
 		return nil
+	}
+	if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
+		return err
 	}
 	return atomicfile.WriteFile(name, data, 0o600)
 }

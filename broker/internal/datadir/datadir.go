@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/base/atomicfile"
 	"github.com/muster-io/muster/internal/base/forksafe"
@@ -82,10 +84,42 @@ func Open(ctx context.Context, path string, brokerID int32) (*Dir, error) {
 	}
 	d := &Dir{path: path, lock: lock, id: identity{Version: version, BrokerID: brokerID}}
 	d.Spend = func(_ int64, write func() error) error { return write() }
-	if err := d.load(brokerID); err != nil {
+	if err = d.load(brokerID); err == nil && d.fresh {
+		err = d.save()
+	}
+	if err != nil {
 		return nil, errors.Join(err, forksafe.Unlock(lock))
 	}
 	return d, nil
+}
+
+// Inspect has the refusals of Open, but changes nothing, and reports whether a daemon has the lock.
+// The Dir is only for reading, and needs no Close.
+func Inspect(path string, brokerID int32) (_ *Dir, inUse bool, _ error) {
+	existing := filepath.Clean(path)
+	info, err := os.Stat(existing)
+	for errors.Is(err, fs.ErrNotExist) && filepath.Dir(existing) != existing {
+		existing = filepath.Dir(existing)
+		info, err = os.Stat(existing)
+	}
+	if err == nil && !info.IsDir() {
+		err = syscall.ENOTDIR
+	}
+	if err == nil {
+		err = unix.Access(existing, unix.W_OK|unix.X_OK)
+	}
+	if err != nil {
+		return nil, false, fmt.Errorf("data directory %s cannot be written: %w: choose another --data-dir", path, cause(err))
+	}
+	switch lock, err := os.OpenFile(filepath.Join(path, "lock"), os.O_RDWR, 0); {
+	case err == nil:
+		inUse = errors.Is(syscall.Flock(int(lock.Fd()), syscall.LOCK_SH|syscall.LOCK_NB), syscall.EWOULDBLOCK)
+		_ = forksafe.Unlock(lock) // nothing was written
+	case !errors.Is(err, fs.ErrNotExist):
+		return nil, false, fmt.Errorf("data directory %s cannot be written: %w: choose another --data-dir", path, cause(err))
+	}
+	d := &Dir{path: path, id: identity{Version: version, BrokerID: brokerID}}
+	return d, inUse, d.load(brokerID)
 }
 
 // makeDir creates a directory and its parents so that they survive a loss of power.
@@ -117,7 +151,7 @@ func (d *Dir) load(brokerID int32) error {
 	data, err := os.ReadFile(d.file())
 	if errors.Is(err, os.ErrNotExist) {
 		d.fresh = true
-		return d.save()
+		return nil
 	}
 	if err != nil {
 		return fmt.Errorf("read data directory: %w", err)
@@ -131,7 +165,7 @@ func (d *Dir) load(brokerID int32) error {
 	}
 	if id.Version > 0 && id.ClusterID == "" && id.Lease == "" { // a first start was killed before it found its cluster
 		d.fresh = true
-		return d.save()
+		return nil
 	}
 	if id.BrokerID != brokerID {
 		return fmt.Errorf("data directory %s belongs to broker %d: start with --broker-id %d if that is this node; otherwise check its settings and its disk, or choose another --data-dir; "+

@@ -40,8 +40,7 @@ func (r *Registration) Identify(ctx context.Context) error {
 	case err != nil:
 		return fmt.Errorf("read the cluster id: %w", err)
 	case res.Succeeded && len(t.Then) == 0:
-		return AwaitsRestore{fmt.Errorf("data directory %s belongs to cluster %s, the registry has no %s: choose another --data-dir, or the right etcd and --registry-root; if its keys are lost, restore them: muster registry restore, or for an embedded etcd muster recover --backup FILE",
-			r.opts.Dir.Path(), r.opts.Dir.ClusterID(), key)}
+		return r.lostKeys()
 	case res.Succeeded:
 		r.identified = res.Revision
 		return r.opts.Dir.SetCluster(fresh)
@@ -55,6 +54,11 @@ func (r *Registration) Identify(ctx context.Context) error {
 	}
 	r.identified = res.Items[0].KVs[0].CreateRevision
 	return r.opts.Dir.SetCluster(string(res.Items[0].KVs[0].Value))
+}
+
+func (r *Registration) lostKeys() error {
+	return AwaitsRestore{fmt.Errorf("data directory %s belongs to cluster %s, the registry has no %s: choose another --data-dir, or the right etcd and --registry-root; if its keys are lost, restore them: muster registry restore, or for an embedded etcd muster recover --backup FILE",
+		r.opts.Dir.Path(), r.opts.Dir.ClusterID(), r.opts.Root.ClusterID())}
 }
 
 // refuseSharedRoot fails if this daemon would found a cluster among the keys of other programs.

@@ -88,18 +88,21 @@ func (r *Registration) JoinWithKafka(ctx context.Context, reached, topics string
 			r.opts.Logger.Warn("start waits for daemons without this --kafka to leave", "brokers", others)
 		}
 		if time.Now().After(patience) || !pause.Sleep(ctx, bindRetry) {
-			return "", fmt.Errorf("the daemons with the ids %v run without this --kafka: stop all daemons of the cluster, then start each with it; nothing was deleted", others)
+			return "", runWithoutKafka(others)
 		}
 	}
 }
 
-// bind tries once to write the registry.KafkaRecord. It returns the other daemons if there are any.
-// The caller reads the record to learn the outcome.
-func (r *Registration) bind(ctx context.Context) (others []int32, err error) {
+func runWithoutKafka(ids []int32) error {
+	return fmt.Errorf("the daemons with the ids %v run without this --kafka: stop all daemons of the cluster, then start each with it; nothing was deleted", ids)
+}
+
+// listUnbound returns the other daemons of a cluster without a Kafka. It fails if that cluster stores records.
+func (r *Registration) listUnbound(ctx context.Context) (others []int32, revision int64, err error) {
 	st, root := r.opts.Store, r.opts.Root
 	keys, revision, err := registry.List(ctx, st, root.Key("/brokers/"), 0)
 	if err != nil {
-		return nil, fmt.Errorf("list brokers and topics: %w", err)
+		return nil, 0, fmt.Errorf("list brokers and topics: %w", err)
 	}
 	var stored []string
 	for _, kv := range keys {
@@ -113,11 +116,19 @@ func (r *Registration) bind(ctx context.Context) (others []int32, err error) {
 		}
 	}
 	if len(stored) > 0 {
-		return nil, fmt.Errorf("--kafka needs a cluster that stores no records itself, and this one has %s with a log (%s): start without --kafka, %s",
+		return nil, 0, fmt.Errorf("--kafka needs a cluster that stores no records itself, and this one has %s with a log (%s): start without --kafka, %s",
 			safetext.Count(len(stored), "topic"), safetext.Abridge(strings.Join(stored, ", "), 100), newCluster)
 	}
-	if len(others) > 0 {
-		return others, nil
+	return others, revision, nil
+}
+
+// bind tries once to write the registry.KafkaRecord. It returns the other daemons if there are any.
+// The caller reads the record to learn the outcome.
+func (r *Registration) bind(ctx context.Context) (others []int32, err error) {
+	st, root := r.opts.Store, r.opts.Root
+	others, revision, err := r.listUnbound(ctx)
+	if err != nil || len(others) > 0 {
+		return others, err
 	}
 	value, err := registry.Encode(registry.KafkaRecord{Version: 1, ClusterID: r.kafka})
 	if err != nil {

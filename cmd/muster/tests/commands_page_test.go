@@ -49,7 +49,7 @@ func commandSection(c *cli.Command, common []string, explained map[string]string
 	}
 	if cmdline.FindFlag(c, "broker-id") != nil {
 		text += " See [Settings](settings.md)."
-		common = flagItems(servercmd.Command().Flags, nil)
+		common = flagItems(servercmd.DaemonFlags(), nil)
 	}
 	text += "\n"
 	var own []string

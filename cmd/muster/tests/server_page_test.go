@@ -16,7 +16,9 @@ import (
 
 // The page on settings has a row for each flag of muster server.
 func TestGeneratedSettings(t *testing.T) {
-	first, rest := cmdline.SplitFlags(servercmd.Command())
+	server := servercmd.Command()
+	server.Flags = servercmd.DaemonFlags() // --check is no setting
+	first, rest := cmdline.SplitFlags(server)
 	var b strings.Builder
 	for _, section := range append([]cmdline.FlagSection{{Title: "most daemons", Flags: first}}, rest...) {
 		rows := [][]string{{"flag", "default", "meaning"}}

@@ -9,7 +9,7 @@ import (
 
 // mainServerFlags are the flags that most people need. Only muster recover has the first three.
 var mainServerFlags = []string{
-	"backup", "access-from-backup", "wait", "config", "broker-id", "data-dir", "listen", "advertise", "http", "kafka",
+	"check", "backup", "access-from-backup", "wait", "config", "broker-id", "data-dir", "listen", "advertise", "http", "kafka",
 	"zookeeper-listen", "zookeeper-allow", "zookeeper-from", "etcd-external", "log-level",
 }
 

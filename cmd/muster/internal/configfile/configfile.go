@@ -44,6 +44,7 @@ func Settings(flags []cli.Flag) map[string]Setting {
 		names[flag.Names()[0]] = Setting{Flag: flag.Names()[0]}
 	}
 	delete(names, "config")
+	delete(names, "check")
 	return names
 }
 

@@ -24,7 +24,7 @@ func RecoverCommand() *cli.Command {
 	return &cli.Command{
 		Name:   "recover",
 		Usage:  "recover a stopped node after most nodes have lost their etcd data; takes the settings of server",
-		Flags:  append([]cli.Flag{backup, accessclient.FromBackupFlag(), connect.RecoveryWaitFlag()}, Command().Flags...),
+		Flags:  append([]cli.Flag{backup, accessclient.FromBackupFlag(), connect.RecoveryWaitFlag()}, DaemonFlags()...),
 		Before: withConfigFile,
 		Action: recoverNode,
 	}

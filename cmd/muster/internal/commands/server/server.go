@@ -25,17 +25,23 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// Command returns muster server.
-func Command() *cli.Command {
+// DaemonFlags returns the settings of a daemon.
+func DaemonFlags() []cli.Flag {
 	flags := []cli.Flag{&cli.StringFlag{Name: "config", Sources: cli.EnvVars(cmdline.Env("config")), Usage: "`FILE` with name=value lines; flags and environment variables override it"}}
 	for _, s := range new(broker.Config).Settings() {
 		flags = append(flags, settings.Flag(s, []string{cmdline.Env(s.Flag)}))
 	}
 	flags = append(flags, &cli.StringFlag{Name: "etcd-external", Sources: cli.EnvVars(cmdline.Env("etcd-external")), Usage: "`URL,…` of an existing etcd to use instead of the embedded one"})
+	return append(flags, profile.RegistryFlags("")...)
+}
+
+// Command returns muster server.
+func Command() *cli.Command {
+	check := &cli.BoolFlag{Name: "check", Usage: "start nothing and change nothing, but exit with 1 and the cause if a start would be refused; works beside the running daemon"}
 	return &cli.Command{
 		Name:   "server",
 		Usage:  "run the daemon of this node",
-		Flags:  append(flags, profile.RegistryFlags("")...),
+		Flags:  append([]cli.Flag{check}, DaemonFlags()...),
 		Before: withConfigFile,
 		Action: server,
 		// A supervisor sees status 1 for any failure to start, including a wrong flag.
@@ -49,6 +55,9 @@ func server(ctx context.Context, c *cli.Command) error {
 	cfg, err := Config(c)
 	if err != nil {
 		return cmdline.StartError(err)
+	}
+	if c.Bool("check") {
+		return checkStart(ctx, c, cfg)
 	}
 	process.LimitMemory(cfg.Logger)
 	if !c.IsSet("group-max-memory-bytes") {
@@ -87,6 +96,24 @@ func server(ctx context.Context, c *cli.Command) error {
 			cfg.Logger.Warn("stop was not clean", "error", err)
 		}
 	}
+}
+
+// checkStart also says what it has not checked, and whether the data directory is the one that was meant.
+func checkStart(ctx context.Context, c *cli.Command, cfg broker.Config) error {
+	checked, err := broker.CheckStart(ctx, cfg)
+	if err != nil {
+		return cmdline.StartError(err)
+	}
+	output.Say(c.Writer, "found nothing that would refuse the start of daemon %d in %s", cfg.ID, cfg.DataDir)
+	switch {
+	case checked.Runs:
+		output.Say(c.Writer, "not checked while the daemon runs: whether other programs have its ports, and etcd's files")
+	case checked.IsNew:
+		output.Say(c.Writer, "no daemon has run in that directory, so this would be a first start")
+	case !checked.SawRegistry:
+		output.Say(c.Writer, "not checked while the daemon is stopped: whether it fits the registry and the other daemons")
+	}
+	return nil
 }
 
 func readyLine(cfg broker.Config, d *broker.Daemon) string {
