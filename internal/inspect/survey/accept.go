@@ -51,22 +51,6 @@ var warnedBy = map[cutover.Cause][]string{
 	cutover.NoCopy:   {MissingAtKafka, KafkaAhead},
 }
 
-// rangeItem returns the string that identifies the records of one partition when an operator accepts that they may be skipped. If a
-// move makes a danger come true, the move yields the same string as the danger, so the operator need not accept these records again.
-func rangeItem(r cutover.Range) string {
-	item := fmt.Sprintf("%s/%d %s %d", r.Topic, r.Partition, r.Cause, r.From)
-	switch r.Cause {
-	case cutover.NoOffset: // leave out r.From, which is the start of the log and so keeps changing
-		item = fmt.Sprintf("%s/%d %s", r.Topic, r.Partition, r.Cause)
-	case cutover.Larger: // the move may have either cause
-		item = fmt.Sprintf("%s/%d %s %d", r.Topic, r.Partition, cutover.NoCopy, r.From)
-	}
-	if r.More > 0 {
-		item += fmt.Sprint(" +", r.More)
-	}
-	return item + revisionSuffix(r.Warning)
-}
-
 // revisionSuffix returns the part of an item that says at which etcd revision the finding began, or "" if revision is 0.
 func revisionSuffix(revision int64) string {
 	if revision == 0 {
@@ -75,11 +59,11 @@ func revisionSuffix(revision int64) string {
 	return fmt.Sprint(" @", revision)
 }
 
-// rangeItems returns a rangeItem for each entry of found.Ranges. If found counts further
+// rangeItems returns the Item of each entry of found.Ranges. If found counts further
 // partitions, one more item has their number, followed by the text since, which must identify the finding.
 func rangeItems(found cutover.Findings, since string) (items []string) {
 	for _, r := range found.Ranges {
-		items = append(items, rangeItem(r))
+		items = append(items, r.Item())
 	}
 	if n := found.Unlisted(); n > 0 {
 		items = append(items, fmt.Sprint("+", n, since))
@@ -139,7 +123,7 @@ func itemsWithEnds(found cutover.Findings, since string) []string {
 // acceptedEnd returns up to which offset the operator has accepted a bypass that begins as r does, or 0 if there is no such acceptance.
 func (s standing) acceptedEnd(r cutover.Range) (end int64) {
 	r.More = 0
-	prefix := rangeItem(r)
+	prefix := r.Item()
 	for _, a := range s.estate.Accepted[s.name] {
 		for _, item := range a.Items {
 			records, text, _ := strings.Cut(item, upTo)
@@ -213,7 +197,7 @@ func (s standing) acceptsMove(h cutover.Handover) bool {
 			end := s.acceptedEnd(r)
 			return !mayBeBypass || end == 0 || end < r.To
 		}
-		return !slices.ContainsFunc(warnedBy[r.Cause], func(kind string) bool { return accepted.Cover(kind, rangeItem(r)) })
+		return !slices.ContainsFunc(warnedBy[r.Cause], func(kind string) bool { return accepted.Cover(kind, r.Item()) })
 	}
 	found := h.Without(func(r cutover.Range) bool { return r.Cause == cutover.Unseen || r.Cause == cutover.OneOffset })
 	return found.Unlisted() == 0 && !slices.ContainsFunc(found.Ranges, isOpen)
