@@ -44,7 +44,8 @@ func Jars(ctx context.Context, logf Logf, name string, options ...string) (strin
 	pom := filepath.Join(root, "conformance", "peers", name, "pom.xml")
 	dir, err := Cached(name, append([]string{pom}, options...), func(part string) error {
 		logf("Maven brings the jars of %s …", name)
-		argv := []string{"mvn", "-q", "-B", "-U", "-f", pom, "dependency:copy-dependencies", "-DoutputDirectory=" + part}
+		// An attempt that was cut off may have left a part of a jar, which Maven would otherwise keep.
+		argv := []string{"mvn", "-q", "-B", "-U", "-f", pom, "dependency:copy-dependencies", "-DoverWriteReleases=true", "-DoutputDirectory=" + part}
 		return Download(ctx, logf, part, append(argv, options...)...)
 	})
 	if err != nil {
