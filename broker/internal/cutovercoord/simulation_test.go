@@ -158,7 +158,7 @@ func (w *world) roll(kinds ...kind) {
 }
 
 var mutants = []mutate.Mutant{
-	{"write without the record", "steps.go", ", registry.ModifiedAt(t.paths.Record(t.name), t.recordAt))", ")"},
+	{"write without the record", "steps.go", ", registry.ModifiedAt(t.paths.Record(t.name), t.recordAt)}", "}"},
 	{"block among consumers", "blocker.go", "{Kind: oldzk.RequireEmpty, Path: t.idsPath()}, ", ""},
 	{"no owner nodes", "blocker.go", "range topics[topic]", "range 0"},
 	{"take beside an owner", "blocker.go", "	return foreign", "	_ = foreign\n	return nil"},
