@@ -46,8 +46,8 @@ func TestServerHelpBeginsWithTheMainFlags(t *testing.T) {
 	parallel(t)
 	_, help, _ := call(t, "server", "--help")
 	head, _, _ := strings.Cut(help, "  --help, -h")
-	if flags, shown := strings.Count(head, "\n  --"), strings.Count(head, "\n  # "); flags != 12 || shown != 3 {
-		t.Errorf("%d flags and %d examples, want 12 and 3:\n%s", flags, shown, head)
+	if flags, shown := strings.Count(head, "\n  --"), strings.Count(head, "\n  # "); flags != 13 || shown != 3 {
+		t.Errorf("%d flags and %d examples, want 13 and 3:\n%s", flags, shown, head)
 	}
 	for _, s := range cmdline.ServerSections {
 		says(t, help, "\n"+strings.ToUpper(s.Title)+":\n  --")

@@ -225,7 +225,7 @@ func (a *archived) serveCutover(address string) *zktest.Client {
 		setOld(old, path, value)
 	}
 	a.serveWith("--data-dir", filepath.Join(a.dir, "muster"), "--zookeeper-listen", a.zookeeper,
-		"--kafka", a.startKafka(), "--zookeeper-from", second.zookeeper+"/old")
+		"--kafka", a.startKafka(), "--zookeeper-from", zktest.Disguise(a, second.zookeeper)+"/old")
 	return old
 }
 

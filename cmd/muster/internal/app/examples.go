@@ -35,9 +35,7 @@ muster server --kafka kafka1:9092 --zookeeper-listen 127.0.0.1:2181 \
   --zookeeper-from zk1:2181/kafka
 # One of several nodes on an existing etcd
 muster server --broker-id 2 --listen 10.0.0.2:9092 \
-  --listen-allow 10.0.0.0/24 --etcd-external http://etcd1:2379
-# Before an upgrade, with the new program
-./muster server --check --config /etc/muster/muster.conf`,
+  --listen-allow 10.0.0.0/24 --etcd-external http://etcd1:2379`,
 
 	"muster agent": `
 # On a further host of a secure cluster
