@@ -112,8 +112,10 @@ func (g *guarded) state(t *testing.T) (lines []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The daemon writes these keys a moment after the test's own changes. The second is the record of the admin's client.
+	late := []string{daemons.ConfirmationKey("", g.Config.ID), "/cluster/clients/reqtest%40127.0.0.2"}
 	for _, kv := range kvs {
-		if kv.Key != daemons.ConfirmationKey("", g.Config.ID) { // the daemon writes it a moment after the test's own changes
+		if !slices.Contains(late, kv.Key) {
 			lines = append(lines, fmt.Sprint(kv.Key, " ", kv.ModRevision))
 		}
 	}
