@@ -49,7 +49,7 @@ port-topics/stopped 2     2    8      2      -      -     -            -        
 lookalike/running   no    no   no     no     no     no    no           no           5       5       5        no      5    no     no    no   no    no   no  5
 lookalike/stopped   2     2    8      2      -      -     -            -            5       5       5        5       5    5      5     5    2     2    -   5
 two-hosts/running   no    no   no     no     no     no    no           no           no      no      no       no      5    no     no    no   no    no   no  5
-two-hosts/stopped   2     2    8      2      -      -     -            -            5       5       5        5       5    5      5     5    2     no   no  5
+two-hosts/stopped   2     2    8      2      no     5     -            -            5       5       5        5       5    5      5     5    2     no   no  5
 consumer/running    2     2    no     no     no     no    no           no           5       5       5        no      5    no     no    no   no    no   no  5
 consumer/stopped    2     2    8      2      -      -     -            -            5       5       5        5       5    5      5     5    2     2    -   5
 worker/running      no    no   no     no     no     no    no           no           5       5       5        no      5    no     no    no   no    no   no  5
@@ -65,7 +65,7 @@ classic/stopped     2     2    8      2      -      -     -            -        
 kip-848/running     no    no   no     no     no     no    no           no           5       5       5        no      5    no     no    5    no    no   no  5
 kip-848/stopped     2     2    8      2      -      -     -            -            5       5       5        5       5    no     no    5    2     no   no  5
 at-kafka/running    no    no   no     no     no     no    no           no           no      no      no       5       5    5      5     no   no    no   no  5
-at-kafka/stopped    2     2    8      2      -      -     -            -            no      no      no       5       5    5      5     5    2     no   no  5
+at-kafka/stopped    2     2    8      2      no     no    -            -            no      no      no       5       5    5      5     5    2     no   no  5
 `
 
 // Every operation meets every kind of user, at a daemon between an old ZooKeeper and a Kafka. Afterwards

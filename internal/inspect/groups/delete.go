@@ -89,16 +89,16 @@ func deleteFromTopic(ctx context.Context, st registry.Store, root registry.Root,
 	if err != nil {
 		return Deleted{}, err
 	}
+	if in.Hold.Taken() {
+		return Deleted{}, fmt.Errorf("group %s: %w in Kafka: %s; %s", group, groupapi.ErrInUse, in.Hold.Clients(), client.StopAdvice)
+	}
 	kvs, _, err := registry.List(ctx, st, root.Group(group).Prefix(), 0)
 	if err != nil {
 		return Deleted{}, fmt.Errorf("read group %s: %w", group, err)
 	}
 	plan, err := kafkagroup.PlanDeletion(ctx, st, root, group, keys.Parse(root, group, kvs), in)
-	switch {
-	case err != nil || !plan.ChangesKafka():
+	if err != nil || !plan.ChangesKafka() {
 		return Deleted{Kafka: plan}, err
-	case in.Hold.Taken():
-		return Deleted{}, fmt.Errorf("group %s: %w in Kafka: %s; %s", group, groupapi.ErrInUse, in.Hold.Clients(), client.StopAdvice)
 	}
 	if err := plan.Execute(ctx, topic, group); err != nil {
 		return Deleted{}, err
