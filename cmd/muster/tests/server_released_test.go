@@ -108,6 +108,7 @@ func serverFlagsOf(t *testing.T, program string) (lines []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	help = regexp.MustCompile(`\n  --check `).ReplaceAll(help, nil) // it is no setting, and has no variable
 	entry := regexp.MustCompile(`(?s)\n  (--[a-z-]+)\s.*?(?:\(default:\s+(\S+)\)\s+)?\[\$(\w+)\]`)
 	for _, m := range entry.FindAllStringSubmatch(string(help), -1) {
 		lines = append(lines, fmt.Sprintf("flag %s %s\n", m[1], m[3]))
