@@ -7,7 +7,7 @@ import (
 	"github.com/urfave/cli/v3"
 )
 
-// mainServerFlags are the flags that most people need. Only muster recover has the first three.
+// mainServerFlags are the flags that most people need. Only muster server has the first, and only muster recover the next three.
 var mainServerFlags = []string{
 	"check", "backup", "access-from-backup", "wait", "config", "broker-id", "data-dir", "listen", "advertise", "http", "kafka",
 	"zookeeper-listen", "zookeeper-allow", "zookeeper-from", "etcd-external", "log-level",
